@@ -12,6 +12,7 @@ use crate::key::Key;
 /// Whether an object names `free` or a later dot of its replica: as seen, as removed, or in a receipt.
 #[must_use]
 pub fn names_dot(object: &Object, free: Dot) -> bool {
+    // The receipt for a removed sum of a counter is stored as dots of a derived id.
     let receipts = replica_ids::of_receipts(free.replica);
     let last_named = |dots: &CausalContext| {
         let last_receipt = Dot::new(receipts, dots.max_of(receipts));
@@ -41,14 +42,15 @@ pub(crate) fn unforged_dot(key: &Key, object: &Object, free: Dot) -> Dot {
     dot
 }
 
-/// Returns the live dots of `object` that a join with `other` deletes.
-pub(crate) fn deleted_by(object: &Object, other: &Object) -> CausalContext {
-    let mut dots = object.version().common(other.version());
-    dots.join(&object.version().common(other.removed()));
+/// Returns the dots of the values that a state loses in a join with another one, because the other
+/// has seen these dots and lacks their values.
+pub(crate) fn lost_in_join(state: &Object, other: &Object) -> CausalContext {
+    let mut dots = state.version().common(other.version());
+    dots.join(&state.version().common(other.removed()));
 
-    // Most deltas share no dot with the object, and the live dots take a walk through all values.
+    // Most deltas share no dot with their object, and the live dots take a walk through all values.
     if !dots.is_empty() {
-        dots = dots.common(&live_dots(object));
+        dots = dots.common(&live_dots(state));
         dots.subtract(&live_dots(other));
     }
     dots
@@ -57,8 +59,8 @@ pub(crate) fn deleted_by(object: &Object, other: &Object) -> CausalContext {
 /// Whether an object with the dots of a delta has its values, and none that the delta removes.
 #[must_use]
 pub fn shows_effect(object: &Object, delta: &Object) -> bool {
-    deleted_by(delta, object).is_empty()
-        && deleted_by(object, delta).is_empty()
+    lost_in_join(delta, object).is_empty()
+        && lost_in_join(object, delta).is_empty()
         && repair_before_join(object, delta).is_none()
 }
 
@@ -76,15 +78,19 @@ pub(crate) fn rescue_own_writes(
         return None;
     }
 
+    // Other writers rescue their own writes.
     let mut drawn = CausalContext::new();
     drawn.insert_run(free.replica, 1..=free.counter);
-    let lost = deleted_by(object, delta).common(&drawn);
+    let lost = lost_in_join(object, delta).common(&drawn);
     let (_, first_run) = lost.runs().next()?;
 
+    // The part of the object that a reader of all other dots lacks has exactly the lost writes.
     let mut others = object.version().clone();
     others.subtract(&lost);
     let lost_writes = object.delta_since(&others)?;
 
+    // A fork gives all dots of a writer after a point another replica id. The forged version does not
+    // name that id, so the moved writes survive the join.
     let fork = Fork {
         after: Dot::new(free.replica, first_run.start() - 1),
         to: replica_ids::of_rescue(free.replica, &object.digest(), &delta.digest()),

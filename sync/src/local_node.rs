@@ -386,16 +386,16 @@ impl LocalNode {
             .displaced_of(peer, &self.io, &self.holdings, &self.policies)
     }
 
-    /// Queues writes for the other replicas.
-    pub(crate) fn forward_object(&mut self, key: &Key, writes: &Object) {
+    /// Does the same as [`Self::queue_for_replicas`] for writes of any size.
+    pub(crate) fn queue_object_for_replicas(&mut self, key: &Key, writes: &Object) {
         for part in writes.split(self.io.config.value_bytes_max) {
             let (key, object) = (key.clone(), part.encode());
-            self.forward(Item { key, object });
+            self.queue_for_replicas(Item { key, object });
         }
     }
 
-    /// Queues a change that a peer has sent for the other replicas of its key.
-    pub(crate) fn forward(&mut self, item: Item) {
+    /// Puts a change into the outbox for the other replicas of its key.
+    pub(crate) fn queue_for_replicas(&mut self, item: Item) {
         let others = self.holdings.others(item.key.position().partition());
         if !others.is_empty() {
             self.delivery.queue(item, others, &mut self.io);

@@ -204,7 +204,7 @@ impl Audit {
                 let delta = repair([&own, &theirs]);
                 node.merge(Arrival::new(&key, &delta, DeltaOrigin::Correction))
                     .ok()?;
-                node.forward_object(&key, &delta);
+                node.queue_object_for_replicas(&key, &delta);
             }
         }
         Some(())

@@ -10,7 +10,7 @@ use crate::gc::seen::take_seen;
 use crate::gc::tombstones::Tombstones;
 use crate::io::tasks::Task;
 use crate::local_node::LocalNode;
-use crate::placement::holdings::{Claim, Settled};
+use crate::placement::holdings::{Ownership, Settled};
 
 impl AntiEntropy {
     /// Updates the state of the copies after the sync of a set. Returns whether nothing of it has
@@ -79,8 +79,8 @@ impl AntiEntropy {
         let mut droppable = Vec::new();
         for partition in synced {
             let was_doubted = node.holdings.is_doubted(partition);
-            let claim = set.claim(partition, node);
-            match node.holdings.compared(peer, partition, claim) {
+            let ownership = set.ownership(partition, node);
+            match node.holdings.compared(peer, partition, ownership) {
                 Settled::Nothing => continue,
                 Settled::Complete if was_doubted || node.damaged.contains(partition) => {
                     node.storage.clear_damaged(partition, &mut node.io);
@@ -125,7 +125,7 @@ fn settle_gaps(peer: NodeId, set: &SyncedSet, node: &mut LocalNode) -> bool {
 /// whether these keys were all that this node lacked.
 fn settle_refused(peer: NodeId, set: &SyncedSet, node: &mut LocalNode) {
     let refused = &node.io.refused_with(&peer) & &set.partitions;
-    let counts = |partition: &_| matches!(set.claim(*partition, node), Claim::Counts);
+    let counts = |partition: &_| matches!(set.ownership(*partition, node), Ownership::Counts);
     let counting: Partitions = refused.iter().filter(counts).collect();
     let Some(link) = node.io.peers.links.get_mut(&peer) else {
         return;

@@ -5,7 +5,7 @@ use meshwork_membership::Time;
 
 use crate::gc::seen::SeenByPeer;
 use crate::local_node::LocalNode;
-use crate::placement::holdings::Claim;
+use crate::placement::holdings::Ownership;
 
 /// A set of partitions that is being synced with a peer.
 #[derive(Debug, Default)]
@@ -33,16 +33,16 @@ pub(super) struct SyncedSet {
 
 impl SyncedSet {
     /// The peer's statement about its own copy of a partition.
-    pub(super) fn claim(&self, partition: Partition, node: &LocalNode) -> Claim {
+    pub(super) fn ownership(&self, partition: Partition, node: &LocalNode) -> Ownership {
         let is_stray = self.strays.contains(partition);
         match (is_stray, self.counting.contains(partition)) {
             _ if self.elsewhere.contains(partition) && node.holdings.is_replica(partition) => {
-                Claim::Unaware
+                Ownership::Unaware
             }
-            (false, true) => Claim::Counts,
-            (false, false) => Claim::Replica,
-            (true, false) => Claim::Stray,
-            (true, true) => Claim::Former,
+            (false, true) => Ownership::Counts,
+            (false, false) => Ownership::Replica,
+            (true, false) => Ownership::Stray,
+            (true, true) => Ownership::Former,
         }
     }
 }

@@ -145,7 +145,7 @@ impl Cache {
             let parts = delta.map(|it| it.split(node.io.config.value_bytes_max));
             for part in parts.unwrap_or_default() {
                 let object = doubled(&part, &node.io).unwrap_or(part).encode();
-                node.forward(Item {
+                node.queue_for_replicas(Item {
                     key: key.clone(),
                     object,
                 });

@@ -10,7 +10,7 @@ use crate::local_node::LocalNode;
 
 /// Returns the key at a position if its copy still shows a write of this store.
 fn with_own_write(position: &Position, node: &mut LocalNode) -> Option<Key> {
-    let own = node.storage.no_dot().replica;
+    let own = node.storage.replica_id();
     let entry = node.storage.entry(position, &node.io)?;
     let has_own = live_dots(&entry.object)
         .replicas()

@@ -136,7 +136,7 @@ impl Cache {
             {
                 let key = key.clone();
                 let object = accepted.delta.encode();
-                node.forward(Item { key, object });
+                node.queue_for_replicas(Item { key, object });
             }
         }
         self.copies.drop_copy(&mut node.io.journal, &position);
@@ -230,7 +230,7 @@ impl Cache {
         } else if self.wake_copy(&position, node).is_ok() {
             node.storage.index.touch(position.partition(), node.io.now);
             let CopyRecord { key, object, .. } = record;
-            node.forward(Item { key, object });
+            node.queue_for_replicas(Item { key, object });
         }
     }
 }

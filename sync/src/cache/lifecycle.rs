@@ -94,12 +94,12 @@ impl Cache {
                 DeltaOrigin::Wakeup { last_dot },
             ))?;
         }
-        self.know_whole(position, node);
+        self.mark_copy_complete(position, node);
         Ok(())
     }
 
     /// Records that this node's copy of a key contains the state of a replica.
-    pub(crate) fn know_whole(&mut self, position: &Position, node: &LocalNode) {
+    pub(crate) fn mark_copy_complete(&mut self, position: &Position, node: &LocalNode) {
         if !node.holdings.is_replica(position.partition()) {
             self.copies.note_whole(*position);
         }
@@ -136,7 +136,7 @@ impl Cache {
         }
 
         if node.merge(arrival).is_ok() {
-            self.know_whole(&position, node);
+            self.mark_copy_complete(&position, node);
         }
     }
 

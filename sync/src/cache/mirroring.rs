@@ -209,6 +209,14 @@ impl Cache {
         }
     }
 
+    /// Whether this node mirrors the namespace of a key, and has fetched all reported changes of the
+    /// key's partition.
+    pub(crate) fn mirrors_currently(&self, key: &Key, node: &LocalNode) -> bool {
+        let partition = [key.position().partition()].into();
+        let current = self.lists_alone(key.namespace(), &partition, node);
+        !current.is_empty()
+    }
+
     /// The partitions whose names this node can list alone, because it mirrors the whole namespace.
     /// For more than half of the replicas of each partition, it has received the reports of all
     /// changes for a while, and has fetched these changes.

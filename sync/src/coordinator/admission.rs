@@ -1,7 +1,7 @@
-//! Judges the writes of clients by the settings of the mesh.
+//! Applies schemas and quotas to the writes of clients.
 //!
-//! Every write passes [`judge`] with its final delta, just before the merge. The changes of a
-//! transaction pass [`judge_together`] instead. Deltas from peers are never judged.
+//! Every write passes [`check_schema_and_quota`] with its final delta, just before the merge. The
+//! changes of a transaction pass [`judge_together`] instead. Deltas from peers skip both.
 
 use meshwork_crdt::Object;
 
@@ -14,7 +14,7 @@ use crate::quota::weight::{Weight, content_bytes, register_bytes, signed};
 use crate::request::WriteError;
 
 /// Decides whether a delta may be merged into an object.
-pub(super) fn judge(
+pub(super) fn check_schema_and_quota(
     author: &Author,
     key: &Key,
     [object, delta]: [&Object; 2],

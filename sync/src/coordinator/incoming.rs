@@ -1,167 +1,191 @@
 //! Merges the changes that peers push to this node.
 
 use meshwork_crdt::Object;
-use meshwork_dht::Position;
 use meshwork_membership::NodeId;
 use meshwork_membership::planted::{Bug, planted};
 
+use crate::coordinator::room;
 use crate::local_node::{LocalNode, MERGED_FACTOR};
 use crate::merge::arrival::{Arrival, DeltaOrigin};
 use crate::message::{Item, Message, Refusal, TAKEN};
 use crate::output::{Output, Refuser};
 use crate::policy::tokens::Right;
-use crate::storage::objects::CachedObject;
 use crate::terms::Terms;
 
-/// An item that was merged.
+/// An item that was merged, with the facts that its sender has to learn.
+#[derive(Debug, Default)]
 struct TakenItem {
     /// The batch that makes the item durable.
     batch: u64,
     /// Whether the item contains timestamps that are ahead of this node's clock.
     is_ahead: bool,
     /// Whether a part of the item was deleted here, and its tombstone collected.
-    is_deleted: bool,
+    had_collected_writes: bool,
     /// Whether a version that may be forged has deleted a value of the item before its arrival.
-    is_covered: bool,
+    was_deleted_in_advance: bool,
 }
 
-impl TakenItem {
-    /// An item that contains nothing new. Its contents are known since this batch.
-    const fn known_since(batch: u64) -> Self {
-        Self {
-            batch,
-            is_ahead: false,
-            is_deleted: false,
-            is_covered: false,
-        }
-    }
+/// The contents of the acknowledgement of a push.
+#[derive(Debug, Default)]
+struct PushReceipt {
+    /// The batch that makes all taken items durable.
+    batch: u64,
+    /// The refusals by the numbers of their items. With [`TAKEN`] in the number, the item was merged,
+    /// and the reason is only a remark.
+    remarks: Vec<(u32, Refusal)>,
+    /// The reasons that the log of this node shows.
+    logged: Vec<Refusal>,
+    has_refusal: bool,
 }
 
-/// Merges the items that a peer has pushed. The acknowledgement is sent once all accepted items
-/// are durable.
+/// Merges the items that a peer has pushed, and acknowledges them once they are durable.
 pub(crate) fn receive_push(from: NodeId, id: u64, items: Vec<Item>, node: &mut LocalNode) {
-    let mut refused = Vec::new();
-    let mut batch = 0;
-    for (at, item) in (0u32..).zip(&items) {
+    let mut receipt = PushReceipt::default();
+    for (at, item) in (0..).zip(&items) {
         match receive_item(from, item, node) {
-            Ok(taken) => {
-                batch = batch.max(taken.batch);
-                node.io.counts.items_received += 1;
-                if taken.is_ahead {
-                    node.io.counts.clock_ahead += 1;
-                    refused.push((at | TAKEN, Refusal::ClockAhead));
-                }
-                // With `TAKEN`, this reason asks the sender to examine the version of the key.
-                if taken.is_covered && node.io.peers.speaks(from, Terms::V6) {
-                    refused.push((at | TAKEN, Refusal::NotAllowed));
-                }
-                if taken.is_deleted {
-                    refused.push((at | TAKEN, Refusal::Deleted));
-                }
-            }
-            Err(refusal) => {
-                node.io.counts.items_refused += 1;
-                node.io.lose_contact(from, item.key.position().partition());
-                node.io
-                    .note_refused(from, item.key.clone(), Refuser::Us, refusal);
-                refused.push((at, refusal));
-            }
+            Ok(taken) => receipt.add_taken(at, &taken, from, node),
+            Err(refusal) => receipt.add_refused(at, item, refusal, from, node),
         }
     }
-    // Planted bug: the coordinator counts this copy and deletes its delta, although a crash of
-    // this node can undo the merge.
-    if planted(Bug::AckBeforeDurable) {
-        batch = 0;
-    }
-    let reasons = refused
-        .iter()
-        .filter(|(at, reason)| at & TAKEN == 0 || *reason == Refusal::ClockAhead);
-    let reasons = reasons.map(|(_, reason)| *reason);
-    node.io.tell_refusals(from, Refuser::Us, reasons);
-    // The other replicas check only the rights of this node, so it passes on no refused item.
-    let is_accepted = refused.iter().all(|(at, _)| at & TAKEN != 0);
-    let accepted = if is_accepted { items.as_slice() } else { &[] };
-    let (io, holdings) = (&mut node.io, &node.holdings);
-    node.delivery.forward((from, id), accepted, io, holdings);
-    let ack = Output::Send {
-        to: from,
-        message: Message::PushAck { id, refused },
+    node.io.tell_refusals(from, Refuser::Us, receipt.logged);
+
+    // A distant sender may have asked this node to relay the push. The other replicas would check only
+    // the rights of this node, so a push with a refused item is not relayed.
+    let relayed = if receipt.has_refusal { &[] } else { &items[..] };
+    node.delivery
+        .forward((from, id), relayed, &mut node.io, &node.holdings);
+
+    // Planted bug: the sender deletes its delta, although a crash of this node can undo the merge.
+    let batch = if planted(Bug::AckBeforeDurable) {
+        0
+    } else {
+        receipt.batch
     };
-    node.io.journal.hold_until(batch, ack);
+    let refused = receipt.remarks;
+    let message = Message::PushAck { id, refused };
+    node.io
+        .journal
+        .hold_until(batch, Output::Send { to: from, message });
 }
 
-/// Merges one item.
+impl PushReceipt {
+    fn add_taken(&mut self, at: u32, taken: &TakenItem, from: NodeId, node: &mut LocalNode) {
+        self.batch = self.batch.max(taken.batch);
+        node.io.counts.items_received += 1;
+
+        if taken.is_ahead {
+            node.io.counts.clock_ahead += 1;
+            self.remarks.push((at | TAKEN, Refusal::ClockAhead));
+            self.logged.push(Refusal::ClockAhead);
+        }
+
+        // On the wire, this remark asks the sender to examine the version of the key.
+        if taken.was_deleted_in_advance && node.io.peers.speaks(from, Terms::V6) {
+            self.remarks.push((at | TAKEN, Refusal::NotAllowed));
+        }
+        if taken.had_collected_writes {
+            self.remarks.push((at | TAKEN, Refusal::Deleted));
+        }
+    }
+
+    fn add_refused(
+        &mut self,
+        at: u32,
+        item: &Item,
+        refusal: Refusal,
+        from: NodeId,
+        node: &mut LocalNode,
+    ) {
+        self.remarks.push((at, refusal));
+        self.logged.push(refusal);
+        self.has_refusal = true;
+
+        // This node now lacks a write of the sender, so the partition is no longer current.
+        let io = &mut node.io;
+        io.counts.items_refused += 1;
+        io.lose_contact(from, item.key.position().partition());
+        io.note_refused(from, item.key.clone(), Refuser::Us, refusal);
+    }
+}
+
+/// Checks and merges one item.
 fn receive_item(from: NodeId, item: &Item, node: &mut LocalNode) -> Result<TakenItem, Refusal> {
+    let delta = admit_item(from, item, node)?;
+    let is_ahead = node.io.refuses_timestamps(&delta);
+
+    let arrival = Arrival::new(&item.key, &delta, DeltaOrigin::Push(from));
+    let Some(accepted) = node.judge(arrival) else {
+        // The item repeats a known deletion, of which the record may not be durable yet.
+        let batch = node.io.journal.latest();
+        return Ok(TakenItem {
+            batch,
+            ..TakenItem::default()
+        });
+    };
+
+    // Planted bug: the item waits until all clocks have reached its timestamp.
+    if is_ahead && planted(Bug::AheadRefused) {
+        return Err(Refusal::ClockAhead);
+    }
+
+    let Ok(applied) = node.merge_accepted(&accepted) else {
+        return Err(Refusal::Storage);
+    };
+
+    // Planted bug: the sketches for anti-entropy lack the writes that peers push.
+    let position = item.key.position();
+    if planted(Bug::PeersNotIndexed) {
+        let index = &mut node.storage.index;
+        index.replace(&position, Some(&applied.after), applied.before.as_ref());
+    }
+
+    // A node that is no replica holds a hint, or the sender has an outdated placement. In both cases,
+    // the change still has to reach the replicas.
+    let partition = position.partition();
+    if applied.changed() && !node.holdings.is_replica(partition) {
+        node.storage.index.touch(partition, node.io.now);
+        node.queue_for_replicas(item.clone());
+    }
+
+    Ok(TakenItem {
+        batch: applied.batch,
+        is_ahead: is_ahead && applied.changed(),
+        had_collected_writes: accepted.had_collected_writes,
+        was_deleted_in_advance: accepted.was_deleted_in_advance,
+    })
+}
+
+/// Checks the sender's rights, the room and the limits for an item, and returns its delta.
+fn admit_item(from: NodeId, item: &Item, node: &mut LocalNode) -> Result<Object, Refusal> {
     if !node.policies.rights.allow(&from, Right::Write, &item.key) {
         node.policies.rights.note_refused(from);
         return Err(Refusal::NotAllowed);
     }
-    if node.io.journal.is_full() || super::room::check_item(item, node).is_err() {
+    if node.io.journal.is_full() || room::check_item(item, node).is_err() {
         node.io.note_missed();
         return Err(Refusal::Storage);
     }
     if node.policies.is_strong(item.key.namespace()) {
         return Err(Refusal::Strong);
     }
-    let delta = node
-        .io
-        .decode_object(&item.object)
-        .ok_or(Refusal::Malformed)?;
-    let position = item.key.position();
-    check_growth(&position, item, &delta, node)?;
-    let is_ahead = node.io.is_ahead(&delta);
-    let Some(accepted) = node.judge(Arrival::new(&item.key, &delta, DeltaOrigin::Push(from)))
-    else {
-        // The record of the deletion may not be durable yet.
-        return Ok(TakenItem::known_since(node.io.journal.latest()));
-    };
-    // Planted bug: the item waits until all clocks have reached its timestamp.
-    if is_ahead && planted(Bug::AheadRefused) {
-        return Err(Refusal::ClockAhead);
-    }
-    let applied = node
-        .merge_accepted(&accepted)
-        .ok()
-        .ok_or(Refusal::Storage)?;
-    // Planted bug: the sketches contain the writes of this node, but lack those that peers
-    // push.
-    if planted(Bug::PeersNotIndexed) {
-        let after = Some(&applied.after);
-        let index = &mut node.storage.index;
-        index.replace(&position, after, applied.before.as_ref());
-    }
-    let partition = position.partition();
-    if applied.changed() && !node.holdings.is_replica(partition) {
-        // This is a hinted handoff, or one of the two nodes has an outdated view. The change is
-        // forwarded to the replicas, and not lost.
-        node.storage.index.touch(partition, node.io.now);
-        node.forward(item.clone());
-    }
-    Ok(TakenItem {
-        batch: applied.batch,
-        is_ahead: is_ahead && applied.changed(),
-        is_deleted: accepted.had_collected_writes,
-        is_covered: accepted.is_covered,
-    })
+
+    let delta = node.io.decode_object(&item.object);
+    let delta = delta.ok_or(Refusal::Malformed)?;
+    check_growth(item, &delta, node)?;
+    Ok(delta)
 }
 
-/// Refuses an item that would grow an object beyond all limits, unless the object already
-/// contains it.
-fn check_growth(
-    position: &Position,
-    item: &Item,
-    delta: &Object,
-    node: &mut LocalNode,
-) -> Result<(), Refusal> {
-    let here = node
-        .storage
-        .entry(position, &node.io)
-        .map_or(0, CachedObject::encoded_bytes);
-    if here + item.object.len() <= MERGED_FACTOR * node.io.config.object_bytes_max {
-        return Ok(());
-    }
-    match node.storage.entry(position, &node.io) {
-        Some(entry) if delta.delta_since(entry.object.version()).is_none() => Ok(()),
-        _ => Err(Refusal::TooLarge),
+/// Refuses an item that would grow an object beyond all limits.
+fn check_growth(item: &Item, delta: &Object, node: &mut LocalNode) -> Result<(), Refusal> {
+    let entry = node.storage.entry(&item.key.position(), &node.io);
+    let stored_bytes = entry.map_or(0, |it| it.encoded_bytes());
+    let fits = stored_bytes + item.object.len() <= MERGED_FACTOR * node.io.config.object_bytes_max;
+
+    // A repeated item adds nothing, and its refusal would keep it in the sender's outbox for good.
+    let is_repeated = || entry.is_some_and(|it| delta.delta_since(it.object.version()).is_none());
+    if fits || is_repeated() {
+        Ok(())
+    } else {
+        Err(Refusal::TooLarge)
     }
 }

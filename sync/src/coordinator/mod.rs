@@ -17,6 +17,7 @@
 mod acknowledgements;
 pub(crate) mod admission;
 mod deadlines;
+mod drafts;
 pub(crate) mod histories;
 pub(crate) mod incoming;
 pub(crate) mod lists;
@@ -26,6 +27,7 @@ pub(crate) mod pending;
 pub(crate) mod reads;
 mod room;
 pub(crate) mod waiting;
+mod write_checks;
 pub(crate) mod writes;
 
 use core::time::Duration;

@@ -75,7 +75,7 @@ impl OpenPage {
         if wanted.is_empty() || node.io.lags() {
             return None;
         }
-        let store = node.storage.no_dot().replica;
+        let store = node.storage.replica_id();
         let begin = || ChangeLog::new(store, node.watch.run(), &mut node.io);
         let log = node.storage.change_log.get_or_insert_with(begin);
         let mut place = since.unwrap_or(log.end());

@@ -34,7 +34,7 @@ pub(super) fn removes(object: &Object, delta: &Object) -> bool {
 }
 
 /// Whether the version of `delta` removes a value. A single write lists such dots separately.
-pub(crate) fn covers(object: &Object, delta: &Object) -> bool {
+pub(crate) fn deletes_by_version(object: &Object, delta: &Object) -> bool {
     has_value_among(object, &covered_dots(delta))
 }
 

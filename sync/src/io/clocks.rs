@@ -99,9 +99,14 @@ impl Io {
         u32::try_from(self.now.0 / 60_000_000).unwrap_or(u32::MAX)
     }
 
-    /// Lets this node's clock follow the timestamps in `object`. Returns whether one of them is
-    /// further ahead than clocks may differ.
-    pub(crate) fn is_ahead(&mut self, object: &Object) -> bool {
+    /// Lets this node's clock follow the timestamps in `object`, unless they are further ahead than
+    /// clocks may differ.
+    pub(crate) fn follow_timestamps(&mut self, object: &Object) {
+        let _refused: bool = self.refuses_timestamps(object);
+    }
+
+    /// Like [`Self::follow_timestamps`], but returns whether the timestamps were too far ahead.
+    pub(crate) fn refuses_timestamps(&mut self, object: &Object) -> bool {
         let stamp = object.hlc_max();
         stamp.is_some_and(|stamp| self.clock.observe(stamp, self.wall_ms).is_err())
     }

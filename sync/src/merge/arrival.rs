@@ -44,16 +44,24 @@ impl<'a> Arrival<'a> {
 }
 
 impl DeltaOrigin {
-    /// Whether the delta needs no examination. A write builds on the present object, and a cached
-    /// copy was judged when it was stored.
-    pub(crate) const fn is_trusted(self) -> bool {
-        matches!(self, Self::Write { .. } | Self::Wakeup { .. })
+    /// Whether the delta may contain writes that were deleted since.
+    ///
+    /// The other origins repeat writes of this node's own state. These would look deleted while they
+    /// are on their way back among the objects.
+    pub(super) const fn may_be_outdated(self) -> bool {
+        !matches!(
+            self,
+            Self::Write { .. } | Self::Wakeup { .. } | Self::Correction
+        )
     }
 
-    /// Whether the delta may contain writes that were deleted since. A correction repeats writes of
-    /// the own object, which would look deleted while that object is being replaced.
-    pub(super) const fn may_be_outdated(self) -> bool {
-        !self.is_trusted() && !matches!(self, Self::Correction)
+    /// The peer that has pushed the delta.
+    pub(super) const fn sender(self) -> Option<NodeId> {
+        if let Self::Push(sender) = self {
+            Some(sender)
+        } else {
+            None
+        }
     }
 
     /// The counter of the last dot that this store has drawn for the delta.
@@ -70,8 +78,9 @@ impl DeltaOrigin {
         }
     }
 
-    /// Whether the writer of the delta may not have seen the present object.
-    pub(crate) const fn is_foreign(self) -> bool {
+    /// Whether the delta may be concurrent with the object. A delta with an own dot counts as the
+    /// successor of the object.
+    pub(crate) const fn is_concurrent(self) -> bool {
         self.own_dot().is_none()
     }
 }

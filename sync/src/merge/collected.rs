@@ -28,8 +28,10 @@ pub(crate) fn collected_writes(
         return None;
     }
 
-    // The seen writes of leaves are on disk, and are read only for the writers of the delta.
+    // Until a partition has lost a tombstone, its objects show all deletions.
     let of_members = node.storage.forgotten(partition)?;
+
+    // The seen writes of leaves are on disk, and are read only for the writers of the delta.
     let with_leaves = node.policies.has_leaves(key.namespace()).then(|| {
         let (dots, _) = delta.remains();
         node.storage.forgotten_among(partition, &dots, &node.io)
@@ -49,19 +51,23 @@ pub(crate) fn collected_writes(
     Some(collected)
 }
 
-/// Returns the version of the deletion that removes the `deleted` writes from an outdated object.
+/// Returns the version of a tombstone that removes the `deleted` writes from an outdated object.
+///
+/// States with equal versions must be equal, so this version needs more dots than the removed values.
 pub(crate) fn deletion_of(
     key: &Key,
     object: &Object,
     deleted: &CausalContext,
     policies: &Policies,
 ) -> CausalContext {
-    // With leaves, all seen writes would add thousands of replica ids to the key.
-    if policies.has_leaves(key.namespace()) {
-        with_removals(object.version().common(deleted))
-    } else {
-        deleted.clone()
+    // The seen writes of the whole partition include the dot of the original deletion.
+    if !policies.has_leaves(key.namespace()) {
+        return deleted.clone();
     }
+
+    // With leaves, they would add thousands of replica ids to the key. The tombstone therefore names
+    // only the writes of this object, with a derived dot for the removal of each.
+    with_removals(object.version().common(deleted))
 }
 
 /// Returns an object without its deleted writes, or `None` if it contains none of them.

@@ -1,13 +1,15 @@
-//! The one path on which a delta changes a key on this node.
+//! The one path on which a delta changes a stored object.
 //!
-//! 1. The caller names the [origin](arrival::DeltaOrigin) of the delta. It has checked rights, size
-//!    limits and room before, because each origin has its own way to refuse.
+//! 1. The caller names the [origin](arrival::DeltaOrigin) of the delta. Rights, size limits and room
+//!    are its own business, because each origin has its own way to refuse.
 //! 2. [`judge`](verdict::judge) decides what is joined. It omits writes that were deleted long ago,
-//!    and saves values that the join would destroy.
+//!    and rescues values that the join would destroy.
 //! 3. The storage joins the delta with the object, in the open batch.
 //! 4. The history, quotas, watches and other features [react](reactions) to the join.
 //!
-//! **Invariant:** no object changes without these steps, except by its removal from this node.
+//! Resting cached copies and the answers of a read are not among the objects. Their deltas take the
+//! steps 1 and 2. The [cache](crate::cache) or the read then joins them itself, and no feature reacts,
+//! except for the watches of a copy.
 
 pub(crate) mod arrival;
 pub(crate) mod collected;
@@ -17,13 +19,15 @@ mod rescue;
 mod tests;
 pub(crate) mod verdict;
 
+use crate::io::Io;
 use crate::io::tasks::Applied;
 use crate::local_node::LocalNode;
-use crate::merge::arrival::Arrival;
+use crate::merge::arrival::{Arrival, DeltaOrigin};
 use crate::merge::collected::collected_writes;
 use crate::merge::reactions::Reactions;
 use crate::merge::verdict::{Accepted, KeyState, MeshView, judge};
 use crate::request::{StoreFailure, WriteError};
+use crate::store::ReadStore;
 
 /// The store could not be read, so the delta was not merged.
 #[derive(Debug)]
@@ -45,7 +49,8 @@ impl LocalNode {
     /// Judges a delta against the stored object, for a caller that needs the verdict before the
     /// merge. The object must not change until [`Self::merge_accepted`].
     pub(crate) fn judge<'a>(&mut self, arrival: Arrival<'a>) -> Option<Accepted<'a>> {
-        if arrival.origin.is_trusted() {
+        // An own write builds on the present object, so no test could find anything.
+        if matches!(arrival.origin, DeltaOrigin::Write { .. }) {
             return Some(Accepted::unchanged(arrival));
         }
 
@@ -74,7 +79,7 @@ impl LocalNode {
         let joined = self
             .storage
             .join(arrival.key, &delta, own_dot, &mut self.io);
-        let applied = joined.map_err(|error| self.io.store_broke(error))?;
+        let applied = joined.map_err(|error| FailedMerge::of_read(error, &mut self.io))?;
         reactions.after_join(arrival, &applied, self);
 
         Ok(applied)
@@ -92,10 +97,10 @@ impl LocalNode {
     }
 }
 
-impl From<Option<StoreFailure>> for FailedMerge {
-    /// Converts the result of `Io::store_broke`.
-    fn from(failure: Option<StoreFailure>) -> Self {
-        failure.map_or(Self::Damaged, Self::Store)
+impl FailedMerge {
+    /// Reports a failed read to the parts that repair the store, and returns its effect on a merge.
+    pub(crate) fn of_read(error: ReadStore, io: &mut Io) -> Self {
+        io.store_broke(error).map_or(Self::Damaged, Self::Store)
     }
 }
 

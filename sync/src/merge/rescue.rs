@@ -25,11 +25,14 @@ impl LocalNode {
 
         match rescue.cause {
             RescueCause::ForgedVersion => self.doubt_key(accepted.key.clone()),
-            RescueCause::ReusedDots => self.report_difference(accepted.key, self.io.me),
+            RescueCause::ReusedDots => {
+                let sender = accepted.origin.sender();
+                self.report_difference(accepted.key, sender.unwrap_or(self.io.me));
+            }
         }
 
         // The rescued writes have new dots, which no other replica knows yet.
-        self.forward_object(accepted.key, &rescue.writes);
+        self.queue_object_for_replicas(accepted.key, &rescue.writes);
 
         let mut delta = rescue.writes.clone();
         delta.join(&accepted.delta);
@@ -43,7 +46,7 @@ impl LocalNode {
     }
 
     /// Keeps the state of a key in the history, and warns that its dots were used twice. `peer` has
-    /// the other state.
+    /// the other state, or is this node if the sender is unknown.
     pub(crate) fn report_difference(&mut self, key: &Key, peer: NodeId) {
         self.note_differing(key);
 

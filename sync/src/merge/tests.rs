@@ -54,6 +54,21 @@ fn two_values_under_one_dot_survive_in_a_resting_copy() {
 }
 
 #[test]
+fn a_resting_copy_keeps_its_value_when_it_wakes_for_a_push_with_the_same_dot() {
+    let (mut here, key) = (TestNode::new(1, 2..=4), key("a/x"));
+    let mut cache = Cache::open(&here.node).unwrap();
+    let [resting, pushed] = twins();
+    cache.keep_found(&key, &resting, &mut here.node);
+    here.outputs();
+
+    here.node
+        .merge(Arrival::new(&key, &pushed, DeltaOrigin::Push(id(2))))
+        .unwrap();
+    cache.wake_copy(&key.position(), &mut here.node).unwrap();
+    assert_eq!(values_of(&here.object("a/x")), ["lost", "new"]);
+}
+
+#[test]
 fn a_tombstone_stays_until_its_writes_were_seen_and_then_an_old_copy_brings_nothing_back() {
     let mut here = TestNode::new(1, 1..=3);
     here.connect(2);

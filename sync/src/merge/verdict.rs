@@ -17,7 +17,7 @@ use meshwork_membership::NodeId;
 
 use crate::bundle::is_bundle;
 use crate::entry_id::EntryId;
-use crate::forgery::{deleted_by, may_name_own_dots, rescue_own_writes};
+use crate::forgery::{lost_in_join, may_name_own_dots, rescue_own_writes};
 use crate::io::peers::Peers;
 use crate::key::Key;
 use crate::merge::arrival::{Arrival, DeltaOrigin};
@@ -58,9 +58,9 @@ pub(crate) struct Accepted<'a> {
     pub(crate) delta: Cow<'a, Object>,
     /// Whether the delta had such writes.
     pub(crate) had_collected_writes: bool,
-    /// Whether the object deletes a pushed value by a version that may be forged. The sender then
-    /// has to examine that version.
-    pub(crate) is_covered: bool,
+    /// Whether the object has deleted a pushed value by a version that may be forged. The sender
+    /// then has to examine that version.
+    pub(crate) was_deleted_in_advance: bool,
     pub(crate) rescue: Option<Rescue>,
 }
 
@@ -93,15 +93,19 @@ pub(crate) fn judge<'a>(
             accepted.had_collected_writes = true;
         }
 
-        let news = news_for_replicas(arrival, &accepted.delta, mesh);
-        if state.object.is_none() && is_known_deletion(arrival.key, news, collected, mesh) {
+        // A replica with an outdated value has to learn of the deletion from a new tombstone. Any
+        // other sender drops its cached copy by itself.
+        let needs_tombstone = accepted.had_collected_writes && !is_from_outside(arrival, mesh);
+        let changes_nothing = state.object.is_none()
+            && is_known_deletion(arrival.key, &accepted.delta, collected, mesh);
+        if changes_nothing && !needs_tombstone {
             return None;
         }
     }
 
     if let Some(object) = state.object {
         let left = Arrival::new(arrival.key, &accepted.delta, arrival.origin);
-        accepted.is_covered = is_covered(left, object, mesh);
+        accepted.was_deleted_in_advance = was_deleted_in_advance(left, object, mesh);
 
         // The alias of a rescue depends on the object. A second rescue from another state of the key
         // would therefore double the writes.
@@ -134,27 +138,19 @@ impl<'a> Accepted<'a> {
             origin: arrival.origin,
             delta: Cow::Borrowed(arrival.delta),
             had_collected_writes: false,
-            is_covered: false,
+            was_deleted_in_advance: false,
             rescue: None,
         }
     }
 }
 
-/// Returns the state that decides whether a tombstone returns. `left` is the delta after the
-/// deletion of its collected writes.
-///
-/// A replica with an outdated value has to learn of the deletion from a new tombstone. A sender that
-/// is no replica needs none, because it drops its cached copy or asks a replica.
-fn news_for_replicas<'a>(
-    arrival: Arrival<'a>,
-    left: &'a Object,
-    mesh: &MeshView<'_>,
-) -> &'a Object {
+/// Whether a node that is no replica of the key has pushed the delta.
+fn is_from_outside(arrival: Arrival<'_>, mesh: &MeshView<'_>) -> bool {
     let replicas = mesh.holdings.replicas(&arrival.key.position());
-    let is_from_outside =
-        matches!(arrival.origin, DeltaOrigin::Push(sender) if !replicas.contains(&sender));
-
-    if is_from_outside { left } else { arrival.delta }
+    arrival
+        .origin
+        .sender()
+        .is_some_and(|it| !replicas.contains(&it))
 }
 
 /// Whether a state is a tombstone that the replicas could collect again at once.
@@ -173,17 +169,26 @@ fn is_known_deletion(
     collected.is_superset(&dots) && mesh.peers.all_know(replicas, &dots, &sum_writers)
 }
 
-fn is_covered(arrival: Arrival<'_>, object: &Object, mesh: &MeshView<'_>) -> bool {
-    let is_pushed = matches!(arrival.origin, DeltaOrigin::Push(_));
-    let dots = arrival.delta.version();
-    let is_known = || !object.version().is_disjoint(dots) || !object.removed().is_disjoint(dots);
+/// Whether the object already deletes a value that a peer pushes. That is normal for a late push, but
+/// it is also the effect of a forged version, which only the writer of the value can recognise.
+fn was_deleted_in_advance(arrival: Arrival<'_>, object: &Object, mesh: &MeshView<'_>) -> bool {
+    let Arrival { key, delta, origin } = arrival;
+    if origin.sender().is_none() {
+        return false;
+    }
 
-    is_pushed
-        && is_known()
-        && mesh.policies.may_be_forged(arrival.key)
-        && !deleted_by(arrival.delta, object).is_empty()
+    // Most pushes bring only new dots, so this test comes first.
+    let pushed = delta.version();
+    let names_pushed_dots =
+        !object.version().is_disjoint(pushed) || !object.removed().is_disjoint(pushed);
+    if !names_pushed_dots || !mesh.policies.may_be_forged(key) {
+        return false;
+    }
+
+    !lost_in_join(delta, object).is_empty()
 }
 
+/// Returns the own writes of the object that a forged delta would delete.
 fn rescue_from_forgery(
     arrival: Arrival<'_>,
     object: &Object,
@@ -191,6 +196,8 @@ fn rescue_from_forgery(
 ) -> Option<Rescue> {
     let Arrival { key, delta, .. } = arrival;
     let is_suspect = may_name_own_dots(delta, mesh.free_dot) && mesh.policies.may_be_forged(key);
+
+    // A rescue must not bring back a value that is being erased.
     if !is_suspect || mesh.policies.is_erased(key) {
         return None;
     }
@@ -200,6 +207,7 @@ fn rescue_from_forgery(
     Some(Rescue { cause, writes })
 }
 
+/// Returns both values of each dot that the object and the delta use differently.
 fn rescue_from_reuse(arrival: Arrival<'_>, object: &Object, mesh: &MeshView<'_>) -> Option<Rescue> {
     let Arrival { key, delta, .. } = arrival;
     if object.version().is_disjoint(delta.version()) {

@@ -105,8 +105,8 @@ pub enum Refusal {
     /// The key or the object cannot be decoded within the limits. Sending it again will not help.
     #[error("it cannot be decoded, or exceeds a limit")]
     Malformed,
-    /// A timestamp in the object is too far ahead of the receiver's clock. Releases up to 0.1.0
-    /// refuse such an item. Later ones merge it and report this reason with [`TAKEN`].
+    /// A timestamp in the object is too far ahead of the receiver's clock. The receiver merges the
+    /// item, and reports this reason with [`TAKEN`].
     #[error("its timestamp is too far ahead")]
     ClockAhead,
     /// The object would exceed the receiver's size limit.
@@ -123,7 +123,7 @@ pub enum Refusal {
     #[error("it is too large for the release on that member: upgrade it")]
     Release,
     /// The key was deleted, and the receiver has collected its tombstone. This reason is reported
-    /// with [`TAKEN`], and only to members whose release knows it.
+    /// with [`TAKEN`].
     #[error("it was deleted")]
     Deleted,
     /// The sender is a limited member, and may not write the key.

@@ -117,7 +117,7 @@ impl Intake<'_> {
             delta = self.without_deleted(key, &own, delta);
         }
         drop(own);
-        self.node.io.is_ahead(&delta);
+        self.node.io.follow_timestamps(&delta);
         self.cache.stay_kept(key, self.node);
         let is_new =
             !delta.is_empty() && self.cache.merge_pulled(self.source, key, &delta, self.node);
@@ -130,7 +130,7 @@ impl Intake<'_> {
         }
         match (&copy.version, seen) {
             (Some(theirs), Some(seen)) => {
-                self.judge(key, &self.node.io.decode_context(theirs).ok()?, seen)
+                self.compare_own_writes(key, &self.node.io.decode_context(theirs).ok()?, seen)
             }
             // A part that brings nothing would be sent for ever.
             (None, _) if !is_new => return None,
@@ -160,7 +160,7 @@ impl Intake<'_> {
     }
 
     /// Examines the writes of this node's copy that are not in the source's version.
-    fn judge(&mut self, key: &Key, theirs: &CausalContext, seen: &SourceSeen) {
+    fn compare_own_writes(&mut self, key: &Key, theirs: &CausalContext, seen: &SourceSeen) {
         let mut writes = seen.writes.clone();
         seen.below
             .iter()
@@ -193,7 +193,7 @@ impl Intake<'_> {
     pub(super) fn adopt(&mut self, prefix: &Prefix, partition: Partition, seen: &SourceSeen) {
         for (key, version) in &seen.absent {
             if self.accepts(key) && self.cache.id_at(&key.position(), self.node) == Some(*version) {
-                self.judge(key, &CausalContext::new(), seen);
+                self.compare_own_writes(key, &CausalContext::new(), seen);
             }
         }
         if self.node.holdings.is_replica(partition) || !self.trusts(prefix) {

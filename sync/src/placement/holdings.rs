@@ -25,7 +25,7 @@
 //!   fewer nodes than replicas, or in one that was restored as a whole. An offline member may hold
 //!   data of any partition. If there is one, no copy begins to count in this way until it is back,
 //!   or removed for good. Each of these nodes has to know that the partition is placed on the new
-//!   replica ([`Claim::Unaware`]). Otherwise, they would go on to acknowledge writes without the
+//!   replica ([`Ownership::Unaware`]). Otherwise, they would go on to acknowledge writes without the
 //!   new replica.
 //!
 //! A copy that may have *lost* writes, because its store is an older one or a record is damaged, is
@@ -100,7 +100,7 @@ pub(crate) enum Settled {
 
 /// What a peer says about its copy after a sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Claim {
+pub(crate) enum Ownership {
     /// The partition is placed on the peer, and its copy counts.
     Counts,
     /// The partition is placed on the peer. A peer of an earlier release does not say more.
@@ -396,15 +396,20 @@ impl Holdings {
     }
 
     /// Evaluates a complete sync of `partition` with `peer`.
-    pub(crate) fn compared(&mut self, peer: NodeId, partition: Partition, claim: Claim) -> Settled {
-        let synced = match claim {
-            Claim::Counts => Synced::Counted,
-            Claim::Former if !self.doubted.contains(partition) => Synced::Counted,
+    pub(crate) fn compared(
+        &mut self,
+        peer: NodeId,
+        partition: Partition,
+        ownership: Ownership,
+    ) -> Settled {
+        let synced = match ownership {
+            Ownership::Counts => Synced::Counted,
+            Ownership::Former if !self.doubted.contains(partition) => Synced::Counted,
             // If a peer denies that it is a replica although it is one according to this node, it
             // knows of other replicas. This node has yet to learn of them.
-            Claim::Stray if self.placement.holds(peer, partition) => Synced::InVain,
-            Claim::Unaware => Synced::InVain,
-            Claim::Replica | Claim::Former | Claim::Stray => Synced::Uncounted,
+            Ownership::Stray if self.placement.holds(peer, partition) => Synced::InVain,
+            Ownership::Unaware => Synced::InVain,
+            Ownership::Replica | Ownership::Former | Ownership::Stray => Synced::Uncounted,
         };
         if let Some(counted) = self.backfill.record_sync(peer, partition, synced) {
             // Planted bug: the backfill waits for every node, even for one that never returns.
@@ -425,7 +430,7 @@ impl Holdings {
                 Synced::Uncounted | Synced::InVain => Settled::NotYet,
             };
         }
-        let is_denied = matches!(claim, Claim::Stray | Claim::Former);
+        let is_denied = matches!(ownership, Ownership::Stray | Ownership::Former);
         if is_denied && self.handoff.targets().of(peer).contains(partition) {
             return Settled::NotYet;
         }

@@ -51,7 +51,7 @@ impl Replication {
     #[must_use]
     pub fn member_stores(&self) -> BTreeSet<ReplicaId> {
         let stores = self.node.io.peers.stores.values().copied();
-        stores.chain([self.node.storage.no_dot().replica]).collect()
+        stores.chain([self.node.storage.replica_id()]).collect()
     }
 
     /// The stores of this node and of the connected members.
@@ -61,7 +61,7 @@ impl Replication {
         let stores = peers.links.keys().filter_map(|it| peers.stores.get(it));
         stores
             .copied()
-            .chain([self.node.storage.no_dot().replica])
+            .chain([self.node.storage.replica_id()])
             .collect()
     }
 

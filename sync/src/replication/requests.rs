@@ -38,7 +38,8 @@ impl Replication {
     /// Runs the checks for merging a delta into an object, and changes nothing.
     #[doc(hidden)]
     pub fn check_merge(&self, write: &KeyChange, object: &Object) -> Result<(), crate::WriteError> {
-        self.coordinator.check_merge(write, object, &self.node)
+        self.coordinator
+            .precheck_submission(write, object, &self.node)
     }
 
     /// Whether a replica of a key on another node is connected.

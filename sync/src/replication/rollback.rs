@@ -94,7 +94,7 @@ impl Replication {
     /// The replica id in the dots of new writes. It is that of the store until a rollback.
     #[must_use]
     pub const fn writer(&self) -> ReplicaId {
-        self.node.storage.no_dot().replica
+        self.node.storage.replica_id()
     }
 
     /// The latest rollback of this store.

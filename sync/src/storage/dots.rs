@@ -92,6 +92,11 @@ impl Storage {
         Dot::new(self.dots.replica, self.dots.last)
     }
 
+    /// The id under which this store draws its dots.
+    pub(crate) const fn replica_id(&self) -> ReplicaId {
+        self.dots.replica
+    }
+
     /// The dot that stands for no write. No write has the counter 0.
     pub(crate) const fn no_dot(&self) -> Dot {
         Dot::new(self.dots.replica, 0)

@@ -112,7 +112,7 @@ fn compare_renewed(pending: &PendingRead, node: &mut LocalNode) {
     if !pending.merged.is_empty() && node.merge(arrival).is_err() {
         return;
     }
-    let own = node.storage.no_dot().replica;
+    let own = node.storage.replica_id();
     let Some(entry) = node.storage.entry(&position, &node.io) else {
         return;
     };

@@ -277,7 +277,7 @@ impl Coordinator {
             false => None,
         };
         if let Some(object) = &object {
-            node.io.is_ahead(object);
+            node.io.follow_timestamps(object);
         }
         if part.last {
             node.io.note_answered(from, id);
@@ -423,7 +423,7 @@ impl Coordinator {
         let Some(mut pending) = self.take_read(id, node, cache) else {
             return;
         };
-        let asked = pending.replicas_asked();
+        let outcome = pending.fetch_outcome();
         let gone = pending.gone();
         let standing = compare_copy(&pending, node, cache);
         let delivered = cache.carries(&pending.key).then(|| pending.known_writes());
@@ -443,7 +443,7 @@ impl Coordinator {
                 mut write,
             } => {
                 write.timeout = deadline.since(node.io.now);
-                self.fetched(id, *write, (&pending.merged, asked), node, cache);
+                self.fetched(id, *write, (&pending.merged, outcome), node, cache);
             }
             ReadPurpose::Fetch(FetchPurpose::Complete) => {
                 if whole {

@@ -103,16 +103,16 @@ pub(crate) struct Part {
     pub(crate) version: Vec<u8>,
 }
 
-/// The replicas that have answered the read before a write.
+/// The extent to which the answers to the fetch before a write show the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
-    /// No replica with all writes that the client has seen.
-    Behind,
-    /// A replica with a complete copy of the key, or every replica.
-    Whole,
-    /// Replicas that may lack a part of the key.
-    Some,
-    Nobody,
+pub(crate) enum FetchOutcome {
+    /// A replica with the whole key has answered, or every replica.
+    Complete,
+    /// The replicas that have answered may lack a part of the key.
+    Partial,
+    /// The answers lack writes that the client has seen.
+    Stale,
+    Unanswered,
 }
 
 impl PendingRead {
@@ -264,13 +264,15 @@ impl PendingRead {
         self.is_damaged && self.have.is_empty() && self.merged.is_empty() && !self.shows_all()
     }
 
-    /// The replicas that have answered.
-    pub(super) fn replicas_asked(&self) -> Asked {
-        match (self.shows_all(), self.versions.is_empty()) {
-            _ if !self.has_seen() => Asked::Behind,
-            (true, _) => Asked::Whole,
-            (false, false) => Asked::Some,
-            (false, true) => Asked::Nobody,
+    pub(super) fn fetch_outcome(&self) -> FetchOutcome {
+        if !self.has_seen() {
+            FetchOutcome::Stale
+        } else if self.shows_all() {
+            FetchOutcome::Complete
+        } else if self.versions.is_empty() {
+            FetchOutcome::Unanswered
+        } else {
+            FetchOutcome::Partial
         }
     }
 

@@ -5,20 +5,31 @@ use crate::io::tasks::Task;
 use crate::local_node::LocalNode;
 use crate::merge::arrival::Arrival;
 
-/// The decided value of a write-once key, or `None` if the key is undecided.
+/// The state of a write-once key before a join.
 #[derive(Debug)]
-pub(super) struct DecidedClaim(Option<Vec<u8>>);
+pub(super) struct DecidedClaim {
+    /// `None` if the key was undecided.
+    decision: Option<Vec<u8>>,
+}
 
 impl DecidedClaim {
+    /// Remembers the decision before a peer's delta can overwrite it. Returns `None` if this node has
+    /// nothing to guard.
     pub(super) fn before_join(arrival: Arrival<'_>, node: &mut LocalNode) -> Option<Self> {
-        // The coordinator refuses an own write that is no decision.
-        if !arrival.origin.is_foreign() || !node.policies.may_claim(&node.io.me, arrival.key) {
+        // The coordinator has checked an own write already.
+        if !arrival.origin.is_concurrent() {
+            return None;
+        }
+
+        // Only a node that may write the claim can restore it.
+        if !node.policies.may_claim(&node.io.me, arrival.key) {
             return None;
         }
 
         let entry = node.storage.entry(&arrival.key.position(), &node.io);
         let decided = entry.and_then(|it| decided_value(&it.object));
-        Some(Self(decided.map(<[u8]>::to_vec)))
+        let decision = decided.map(<[u8]>::to_vec);
+        Some(Self { decision })
     }
 
     pub(super) fn after_join(self, arrival: Arrival<'_>, node: &mut LocalNode) {
@@ -30,14 +41,15 @@ impl DecidedClaim {
         let is_sound = match decided_count(&entry.object) {
             // The key has a value that is no decision.
             None => false,
-            Some(0) => self.0.is_none(),
+            // A decision must never disappear.
+            Some(0) => self.decision.is_none(),
             Some(1) => true,
             // If each replica merged the duplicates, their writes would be duplicates again.
             Some(_) => node.holdings.replicas(&position).first() != Some(&node.io.me),
         };
 
         if !is_sound {
-            let restoration = Task::RestoreClaim(arrival.key.clone(), self.0);
+            let restoration = Task::RestoreClaim(arrival.key.clone(), self.decision);
             node.io.add_task(restoration);
         }
     }

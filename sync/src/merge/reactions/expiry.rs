@@ -15,7 +15,7 @@ pub(super) struct ExpiredKey;
 impl ExpiredKey {
     pub(super) fn before_join(arrival: Arrival<'_>, node: &LocalNode) -> Option<Self> {
         // An own write deletes the expired values itself.
-        let brings_value = arrival.origin.is_foreign() && arrival.delta.has_value();
+        let brings_value = arrival.origin.is_concurrent() && arrival.delta.has_value();
         (brings_value && is_expired(arrival.key, node)).then_some(Self)
     }
 

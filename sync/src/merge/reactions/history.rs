@@ -4,54 +4,54 @@
 use meshwork_crdt::Object;
 
 use crate::bundle::is_bundle;
-use crate::history::effects::{covers, has_file};
+use crate::history::effects::{deletes_by_version, has_file};
 use crate::history::verdict::Supersession;
 use crate::key::Key;
 use crate::local_node::LocalNode;
 use crate::merge::arrival::Arrival;
 use crate::merge::reactions::renewals::{EarlierState, MissedRenewal};
-use crate::message::policy::is_own;
 
-pub(super) fn before_join(arrival: Arrival<'_>, node: &mut LocalNode) {
-    let key = arrival.key;
+/// Lets the history keep the present state of the key, if this node is responsible for it.
+pub(super) fn before_join(
+    arrival: Arrival<'_>,
+    missed: &MissedRenewal,
+    node: &mut LocalNode,
+) -> EarlierState {
+    let Arrival { key, delta, .. } = arrival;
 
     // An entry leaves its bundle before it is deleted, and has a history of its own.
-    let has_no_history = is_own(key.namespace()) || node.policies.is_erased(key) || is_bundle(key);
-    if !has_no_history {
-        let missed = MissedRenewal::find(arrival, node);
-        let earlier = if keep_superseded(arrival, &missed, node) {
-            EarlierState::Kept
-        } else {
-            EarlierState::Dropped
-        };
-        missed.resolve(key, earlier, node);
+    if !node.policies.keeps_history(key) || is_bundle(key) {
+        return EarlierState::Dropped;
     }
-
-    if arrival.origin.is_foreign() && has_file(arrival.delta) {
-        note_late_version(arrival, node);
-    }
-}
-
-/// Returns whether the history has kept the present state.
-fn keep_superseded(arrival: Arrival<'_>, missed: &MissedRenewal, node: &mut LocalNode) -> bool {
-    let Arrival { key, delta, .. } = arrival;
 
     // Replicas keep the history. Another node keeps only a state that no replica may ever have.
     let is_responsible = node.holdings.is_replica(key.position().partition())
         || missed.may_lose_parts
         || has_unreplicated_file(key, node)
         || may_lose_undelivered_writes(arrival, node);
-    if !is_responsible || node.policies.history(key.namespace()).is_zero() {
-        return false;
+    if !is_responsible {
+        return EarlierState::Dropped;
     }
 
-    let cause = if missed.may_lose_parts || removes_unseen_values(arrival, node) {
+    // The history skips most overwrites of a busy key, but keeps a state that may be lost by mistake.
+    let is_doubtful = missed.may_lose_parts || may_delete_by_mistake(arrival, node);
+    let cause = if is_doubtful {
         Supersession::Doubtful
     } else {
         Supersession::Ordinary
     };
-    node.history
-        .keep_superseded(key, delta, cause, &mut node.io, &mut node.storage)
+
+    let LocalNode {
+        io,
+        storage,
+        history,
+        ..
+    } = node;
+    if history.keep_superseded(key, delta, cause, io, storage) {
+        EarlierState::Kept
+    } else {
+        EarlierState::Dropped
+    }
 }
 
 /// Whether a mirror has a version of a file while no replica answers.
@@ -67,33 +67,42 @@ fn has_unreplicated_file(key: &Key, node: &mut LocalNode) -> bool {
 
 /// Whether a forged delta could delete writes that still wait in this node's outbox.
 fn may_lose_undelivered_writes(arrival: Arrival<'_>, node: &LocalNode) -> bool {
-    arrival.origin.is_foreign()
+    arrival.origin.is_concurrent()
         && node.delivery.holds(&arrival.key.position())
         && node.policies.may_be_forged(arrival.key)
 }
 
-/// Whether the delta removes values that its writer may never have seen. A cloned leaf and a forger
-/// name such dots in their versions.
-fn removes_unseen_values(arrival: Arrival<'_>, node: &mut LocalNode) -> bool {
+/// Whether a delta deletes values in the way of a cloned leaf or a forger.
+///
+/// An ordinary write lists the dots that it replaces as removed. These writers instead name the dots in
+/// their versions, without having seen the values.
+fn may_delete_by_mistake(arrival: Arrival<'_>, node: &mut LocalNode) -> bool {
     let Arrival { key, delta, origin } = arrival;
-    if !origin.is_foreign() {
+    if !origin.is_concurrent() {
         return false;
     }
     let Some(entry) = node.storage.entry(&key.position(), &node.io) else {
         return false;
     };
 
-    let shares_dots = !entry.object.version().is_disjoint(delta.version());
-    let has_doubtful_writers =
-        || node.policies.has_leaves(key.namespace()) || node.policies.may_be_forged(key);
-    shares_dots && has_doubtful_writers() && covers(&entry.object, delta)
+    // Most deltas bring only new dots, so this test comes first.
+    if entry.object.version().is_disjoint(delta.version()) {
+        return false;
+    }
+
+    let policies = &node.policies;
+    let has_such_writers = policies.has_leaves(key.namespace()) || policies.may_be_forged(key);
+    has_such_writers && deletes_by_version(&entry.object, delta)
 }
 
 /// Lets the history of a replica examine a version of a file, which may arrive after its successor.
-fn note_late_version(arrival: Arrival<'_>, node: &mut LocalNode) {
-    let Arrival { key, delta, .. } = arrival;
-    let position = key.position();
+pub(super) fn note_late_version(arrival: Arrival<'_>, node: &mut LocalNode) {
+    let Arrival { key, delta, origin } = arrival;
+    if !origin.is_concurrent() || !has_file(delta) {
+        return;
+    }
 
+    let position = key.position();
     if node.holdings.is_replica(position.partition())
         && let Some(entry) = node.storage.entry(&position, &node.io)
     {
@@ -103,13 +112,14 @@ fn note_late_version(arrival: Arrival<'_>, node: &mut LocalNode) {
 }
 
 impl LocalNode {
-    /// Keeps the present state of a key in the history, whatever its pace. Returns whether the
-    /// history has taken it.
+    /// Keeps the present state of a key in the history, however many states were kept lately. Returns
+    /// whether the history has taken it.
     pub(crate) fn keep_whole(&mut self, key: &Key) -> bool {
         if !self.policies.keeps_history(key) {
             return false;
         }
 
+        // No join follows, and with this cause the history needs no delta for its decision.
         let no_delta = Object::new();
         let cause = Supersession::Repair;
         self.history

@@ -6,10 +6,10 @@ use crate::merge::arrival::Arrival;
 
 pub(super) fn after_join(arrival: Arrival<'_>, node: &mut LocalNode) {
     let returns_lost_put =
-        arrival.origin.is_foreign() && node.storage.covers_lost_put(arrival.delta.version());
+        arrival.origin.is_concurrent() && node.storage.covers_lost_put(arrival.delta.version());
 
     // The crash has also undone the entry in the outbox, so other replicas may lack the put.
     if returns_lost_put {
-        node.forward_object(arrival.key, arrival.delta);
+        node.queue_object_for_replicas(arrival.key, arrival.delta);
     }
 }

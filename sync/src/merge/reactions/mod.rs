@@ -7,6 +7,7 @@
 //! **To add a reaction,** write a module here, and call it from [`Reactions`]. Its first test should
 //! be a cheap one for whether the key uses the feature, because each merge runs it. A reaction that
 //! needs a part above the merge, such as the cache, belongs to the handler of [`Task::Merged`].
+//! No reaction sees the changes of a resting cached copy or mirror.
 
 mod bundles;
 mod claims;
@@ -23,6 +24,7 @@ use crate::merge::reactions::bundles::BundleEntries;
 use crate::merge::reactions::claims::DecidedClaim;
 use crate::merge::reactions::expiry::ExpiredKey;
 use crate::merge::reactions::quotas::AccountedWeight;
+use crate::merge::reactions::renewals::MissedRenewal;
 
 /// The facts about the object before a join. A feature that the key does not use has `None`.
 #[derive(Debug)]
@@ -35,8 +37,8 @@ pub(super) struct Reactions {
 
 impl Reactions {
     pub(super) fn before_join(arrival: Arrival<'_>, node: &mut LocalNode) -> Self {
-        // The history is complete here, because it needs only the state that the join supersedes.
-        history::before_join(arrival, node);
+        keep_superseded_state(arrival, node);
+        history::note_late_version(arrival, node);
 
         Self {
             expired: ExpiredKey::before_join(arrival, node),
@@ -67,6 +69,16 @@ impl Reactions {
             entries.after_join(arrival, applied, node);
         }
     }
+}
+
+/// Offers the state before the join to the history.
+fn keep_superseded_state(arrival: Arrival<'_>, node: &mut LocalNode) {
+    // If the delta is an expiry that deletes renewed parts, the history must not skip this state.
+    let missed = MissedRenewal::find(arrival, node);
+    let earlier = history::before_join(arrival, &missed, node);
+
+    // The report of lost parts tells the user whether the history has them.
+    missed.resolve(arrival.key, earlier, node);
 }
 
 /// Reports a change to the watchers, and to the parts above the merge.

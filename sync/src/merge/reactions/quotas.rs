@@ -26,11 +26,15 @@ impl AccountedWeight {
         let after = storage.weight_at(&position, io);
         io.ledger.note(arrival.key, &position, after - before);
 
-        // Removed values have left the account, so they must leave the disk, too.
+        // The records of an object keep its replaced and removed values until it is rewritten.
         let has_shrunk = after.bytes < before.bytes;
-        let is_wasteful = has_shrunk && storage.has_replaced_registers(&position)
-            || !arrival.delta.has_value() && storage.has_removals_in_full_account(&position, io);
-        if is_wasteful {
+        let has_mostly_garbage = has_shrunk && storage.has_replaced_registers(&position);
+
+        // An account near its limit needs the room of each removed element at once.
+        let is_removal = !arrival.delta.has_value();
+        let frees_scarce_room = is_removal && storage.has_removals_in_full_account(&position, io);
+
+        if has_mostly_garbage || frees_scarce_room {
             storage.rewrite(&position, io);
         }
     }

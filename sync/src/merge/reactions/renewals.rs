@@ -4,14 +4,19 @@
 //! replica that lacks this write deletes these parts at the old deadline. This node writes them
 //! again if the expiry has a mark. Otherwise, it keeps them in its history, and reports the loss.
 
+use std::sync::Arc;
+
+use meshwork_crdt::Object;
 use meshwork_crdt::internals::{MissedParts, missed_parts};
 
+use crate::bundle::is_bundle;
 use crate::history::effects::may_miss_renewal;
 use crate::history::renewals::deadline_of_parts;
 use crate::io::tasks::Task;
 use crate::key::Key;
 use crate::local_node::LocalNode;
 use crate::merge::arrival::Arrival;
+use crate::message::policy::is_own;
 use crate::output::Output;
 use crate::policy::tokens::Right;
 use crate::terms::Terms;
@@ -35,42 +40,24 @@ pub(super) enum EarlierState {
 }
 
 impl MissedRenewal {
+    /// Finds the renewed parts that a delta is about to delete.
     pub(super) fn find(arrival: Arrival<'_>, node: &mut LocalNode) -> Self {
-        let Arrival { key, delta, origin } = arrival;
-        if !origin.is_foreign() {
+        if !may_be_premature_expiry(arrival, node) {
             return Self::default();
         }
 
-        let position = key.position();
-        let is_renewal_late = node.renewals.is_late(&position, &node.io);
-        // A linked mesh acknowledges no renewal, so any of its deletions may have missed one.
-        let is_linked_deletion = delta.is_deleted()
-            && node.holdings.is_replica(position.partition())
-            && node.policies.keeps_all_tombstones(key.namespace());
-        let may_be_marked = delta.as_expiry().is_some();
-        if !is_renewal_late && !is_linked_deletion && !may_be_marked {
-            return Self::default();
-        }
-
-        let writer = node.storage.no_dot().replica;
-        let io = &node.io;
-        let Some(entry) = node.storage.entry(&position, io) else {
+        let entry = node.storage.entry(&arrival.key.position(), &node.io);
+        let Some(object) = entry.map(|it| Arc::clone(&it.object)) else {
             return Self::default();
         };
 
-        let object = &entry.object;
-        let parts = may_be_marked
-            .then(|| missed_parts(object, delta, Some(writer), io.day_ms()))
-            .flatten();
-        let is_renewed =
-            is_renewal_late || is_linked_deletion && deadline_of_parts(object, io).is_some();
-        let may_lose_parts = parts.as_ref().is_some_and(|it| it.is_lost)
-            || is_renewed && !io.is_expired(object) && may_miss_renewal(object, delta);
+        let parts = parts_of_marked_expiry(&object, arrival.delta, node);
+        let loses_marked_parts = parts.as_ref().is_some_and(|it| it.is_lost);
 
         Self {
             parts,
-            may_lose_parts,
-            is_linked_deletion,
+            may_lose_parts: loses_marked_parts || may_lose_unmarked_parts(arrival, &object, node),
+            is_linked_deletion: is_linked_deletion(arrival, node),
         }
     }
 
@@ -78,10 +65,13 @@ impl MissedRenewal {
     pub(super) fn resolve(self, key: &Key, earlier: EarlierState, node: &mut LocalNode) {
         let is_kept = earlier == EarlierState::Kept;
 
+        // A loss is reported if no replica had the renewal in time. A linked mesh acknowledges no
+        // renewal, so there the pace of the history limits the reports.
         let mut is_reported = false;
         if self.may_lose_parts && self.may_be_expiry(key, node) {
             let was_unacknowledged = node.renewals.end(&key.position(), &mut node.io);
-            is_reported = was_unacknowledged || self.is_linked_deletion && is_kept;
+            let is_kept_for_linked_mesh = self.is_linked_deletion && is_kept;
+            is_reported = was_unacknowledged || is_kept_for_linked_mesh;
         }
 
         let loss = || Output::LateRenewal {
@@ -101,11 +91,70 @@ impl MissedRenewal {
 
     /// Whether the delta may be an expiry, and not the deletion of a client.
     fn may_be_expiry(&self, key: &Key, node: &LocalNode) -> bool {
-        // Replicas mark each expiry that does not wait for renewals. Release 0.2.0 does neither, and
-        // a linked mesh may run that release.
-        let may_lack_mark = !node.io.peers.common.speaks(Terms::V6)
+        let has_mark = self.parts.is_some();
+
+        // Replicas wait a week for renewals. After it, they delete the key without a mark.
+        let has_waited = node.renewals.is_overdue(&key.position(), &node.io);
+
+        // Release 0.2.0 neither marks nor waits, and a linked mesh may run that release.
+        let may_be_old_release = !node.io.peers.common.speaks(Terms::V6)
             || node.policies.keeps_all_tombstones(key.namespace());
 
-        self.parts.is_some() || may_lack_mark || node.renewals.is_overdue(&key.position(), &node.io)
+        has_mark || has_waited || may_be_old_release
     }
+}
+
+/// Whether a delta may stem from a node that has expired the key without knowing its renewal. This
+/// test reads no object, and most deltas fail it.
+fn may_be_premature_expiry(arrival: Arrival<'_>, node: &LocalNode) -> bool {
+    let Arrival { key, delta, origin } = arrival;
+    if !origin.is_concurrent() {
+        return false;
+    }
+
+    let may_have_mark = delta.as_expiry().is_some();
+    let has_late_renewal = node.renewals.is_late(&key.position(), &node.io);
+    let is_suspect = may_have_mark || has_late_renewal || is_linked_deletion(arrival, node);
+
+    is_suspect && has_renewals(key, node)
+}
+
+/// Returns the renewed parts that the mark of an expiry names as deleted.
+fn parts_of_marked_expiry(
+    object: &Object,
+    delta: &Object,
+    node: &LocalNode,
+) -> Option<MissedParts> {
+    delta.as_expiry()?;
+
+    let writer = node.storage.replica_id();
+    missed_parts(object, delta, Some(writer), node.io.day_ms())
+}
+
+/// Whether a delta removes parts of an object whose renewal its writer may lack. Without a mark, such
+/// a removal cannot be told from an expiry.
+fn may_lose_unmarked_parts(arrival: Arrival<'_>, object: &Object, node: &LocalNode) -> bool {
+    let io = &node.io;
+    let is_unknown_to_replicas = node.renewals.is_late(&arrival.key.position(), io);
+    let is_unknown_to_linked_mesh =
+        is_linked_deletion(arrival, node) && deadline_of_parts(object, io).is_some();
+
+    (is_unknown_to_replicas || is_unknown_to_linked_mesh)
+        && !io.is_expired(object)
+        && may_miss_renewal(object, arrival.delta)
+}
+
+/// Whether a replica receives a deletion in a namespace that a linked mesh writes. That mesh cannot
+/// know of a renewal in this one.
+fn is_linked_deletion(arrival: Arrival<'_>, node: &LocalNode) -> bool {
+    let Arrival { key, delta, .. } = arrival;
+    delta.is_deleted()
+        && node.holdings.is_replica(key.position().partition())
+        && node.policies.keeps_all_tombstones(key.namespace())
+}
+
+/// Whether the renewed parts of a key deserve protection. Clients write neither bundles nor the keys
+/// of the mesh itself, and an erased key must lose its values.
+fn has_renewals(key: &Key, node: &LocalNode) -> bool {
+    !is_own(key.namespace()) && !is_bundle(key) && !node.policies.is_erased(key)
 }

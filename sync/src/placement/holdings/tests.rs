@@ -32,7 +32,7 @@ fn a_founder_is_complete_and_a_joiner_only_after_comparing_with_every_holder() {
     joiner.set_view(view([1, 2]));
     assert_eq!(joiner.due_with(node(1)).len(), 4096);
     assert_eq!(
-        joiner.compared(node(1), first, Claim::Replica),
+        joiner.compared(node(1), first, Ownership::Replica),
         Settled::Complete
     );
     assert!(joiner.is_complete(first));
@@ -47,7 +47,7 @@ fn a_joiner_that_was_alone_at_first_compares_with_those_it_takes_the_place_of() 
     for partition in placed.collect::<Vec<_>>() {
         for source in [1, 2, 3] {
             assert!(!joiner.is_complete(partition));
-            joiner.compared(node(source), partition, Claim::Replica);
+            joiner.compared(node(source), partition, Ownership::Replica);
         }
         assert!(joiner.is_complete(partition));
     }
@@ -61,14 +61,14 @@ fn one_that_takes_over_while_another_is_dead_counts_after_two_that_counted() {
     let first = joiner.due_with(node(1)).iter().next().unwrap();
     // A peer that has just joined, too, proves nothing about earlier writes.
     let settled = [
-        (1, Claim::Counts, Settled::Nothing),
-        (2, Claim::Replica, Settled::NotYet),
-        (2, Claim::Stray, Settled::NotYet),
-        (2, Claim::Former, Settled::Complete),
+        (1, Ownership::Counts, Settled::Nothing),
+        (2, Ownership::Replica, Settled::NotYet),
+        (2, Ownership::Stray, Settled::NotYet),
+        (2, Ownership::Former, Settled::Complete),
     ];
-    for (peer, claim, after) in settled {
+    for (peer, ownership, after) in settled {
         assert!(joiner.due_with(node(peer)).contains(first));
-        assert_eq!(joiner.compared(node(peer), first, claim), after);
+        assert_eq!(joiner.compared(node(peer), first, ownership), after);
     }
     assert!(joiner.is_complete(first) && !joiner.due_with(node(3)).contains(first));
 }
@@ -78,10 +78,10 @@ fn one_that_may_have_lost_a_write_does_not_believe_those_who_left_before_it() {
     let mut restored = Holdings::new(node(9), 3, Partitions::new()).with_doubted(Partitions::all());
     restored.set_view(view([1, 2, 3, 9]));
     let first = restored.due_with(node(1)).iter().next().unwrap();
-    restored.compared(node(1), first, Claim::Counts);
-    let former = restored.compared(node(2), first, Claim::Former);
+    restored.compared(node(1), first, Ownership::Counts);
+    let former = restored.compared(node(2), first, Ownership::Former);
     assert_eq!(former, Settled::NotYet);
-    let counts = restored.compared(node(3), first, Claim::Counts);
+    let counts = restored.compared(node(3), first, Ownership::Counts);
     assert_eq!(counts, Settled::Complete);
     assert!(!restored.doubted.contains(first));
 }
@@ -112,15 +112,15 @@ fn a_lost_partition_is_dropped_only_when_every_new_replica_has_it() {
     let lost = holdings.due_with(node(2)).iter().next().unwrap();
     assert!(!holdings.is_replica(lost));
     assert_eq!(
-        holdings.compared(node(3), lost, Claim::Replica),
+        holdings.compared(node(3), lost, Ownership::Replica),
         Settled::Nothing
     );
     assert_eq!(
-        holdings.compared(node(2), lost, Claim::Stray),
+        holdings.compared(node(2), lost, Ownership::Stray),
         Settled::NotYet
     );
     assert_eq!(
-        holdings.compared(node(2), lost, Claim::Replica),
+        holdings.compared(node(2), lost, Ownership::Replica),
         Settled::Droppable
     );
 }
@@ -145,7 +145,7 @@ fn damage_found_before_the_first_view_is_not_forgotten() {
     holdings.set_view(view([1, 2]));
     assert!(!holdings.is_complete(first));
     assert_eq!(
-        holdings.compared(node(2), first, Claim::Replica),
+        holdings.compared(node(2), first, Ownership::Replica),
         Settled::Complete
     );
     alone.set_view(view([1]));
@@ -158,17 +158,17 @@ fn a_resting_partition_keeps_those_it_was_compared_with() {
     holdings.set_view(view([1, 2, 3]));
     let lost = Partition::all().find(|p| !holdings.is_replica(*p)).unwrap();
     assert_eq!(
-        holdings.compared(node(2), lost, Claim::Replica),
+        holdings.compared(node(2), lost, Ownership::Replica),
         Settled::Nothing
     );
     holdings.leave_at_rest(lost);
     assert_eq!(
-        holdings.compared(node(3), lost, Claim::Replica),
+        holdings.compared(node(3), lost, Ownership::Replica),
         Settled::Droppable
     );
     holdings.leave_at_rest(lost);
     assert_eq!(
-        holdings.compared(node(2), lost, Claim::Replica),
+        holdings.compared(node(2), lost, Ownership::Replica),
         Settled::Nothing
     );
 }
@@ -182,9 +182,9 @@ fn what_others_took_over_counts_only_once_it_was_compared() {
     assert!(!holdings.is_complete(first), "others are about to show up");
     assert!(holdings.is_complete(second));
     holdings.set_view(view([1, 2, 3]));
-    holdings.compared(node(2), first, Claim::Counts);
+    holdings.compared(node(2), first, Ownership::Counts);
     assert!(!holdings.is_complete(first));
-    let last = holdings.compared(node(3), first, Claim::Counts);
+    let last = holdings.compared(node(3), first, Ownership::Counts);
     assert_eq!(last, Settled::Complete);
     assert!(!holdings.begin_anew(&Partitions::new(), &Later::default()));
 }
@@ -196,7 +196,7 @@ fn who_comes_back_and_has_not_heard_of_newcomers_takes_nobodys_word_that_nothing
     let first = Partition::new(0).unwrap();
     assert!(holdings.begin_anew(&Partitions::from([first]), &Later::default()));
     for former in [2, 3] {
-        let settled = holdings.compared(node(former), first, Claim::Stray);
+        let settled = holdings.compared(node(former), first, Ownership::Stray);
         assert_eq!(settled, Settled::NotYet);
     }
     assert!(!holdings.is_complete(first), "others hold it");
@@ -208,10 +208,10 @@ fn a_newcomer_waits_for_those_who_have_not_heard_of_it_but_not_for_ever() {
     joiner.set_view(view([1, 9]));
     let first = Partition::new(0).unwrap();
     for _ in 0..IN_VAIN_MAX {
-        let settled = joiner.compared(node(1), first, Claim::Unaware);
+        let settled = joiner.compared(node(1), first, Ownership::Unaware);
         assert_eq!(settled, Settled::NotYet);
     }
-    let last = joiner.compared(node(1), first, Claim::Unaware);
+    let last = joiner.compared(node(1), first, Ownership::Unaware);
     assert_eq!(last, Settled::Complete);
 }
 
@@ -223,11 +223,11 @@ fn a_damaged_partition_is_complete_again_only_after_the_others() {
     assert!(holdings.doubt(first) && !holdings.doubt(first));
     assert!(!holdings.is_complete(first));
     assert_eq!(
-        holdings.compared(node(2), first, Claim::Counts),
+        holdings.compared(node(2), first, Ownership::Counts),
         Settled::Nothing
     );
     assert_eq!(
-        holdings.compared(node(3), first, Claim::Replica),
+        holdings.compared(node(3), first, Ownership::Replica),
         Settled::Complete
     );
 }
@@ -241,7 +241,7 @@ fn who_is_away_may_have_what_all_others_lack() {
     joiner.set_view(view([1, 2, 3, 9]));
     let first = joiner.due_with(node(1)).iter().next().unwrap();
     for peer in [1, 2, 3] {
-        joiner.compared(node(peer), first, Claim::Replica);
+        joiner.compared(node(peer), first, Ownership::Replica);
     }
     assert!(!joiner.is_complete(first));
     assert!(joiner.held_up_by().contains_key(&node(4)));
@@ -249,7 +249,7 @@ fn who_is_away_may_have_what_all_others_lack() {
     joiner.set_away(&BTreeSet::new());
     assert!(joiner.forget_gone() && !joiner.is_complete(first));
     for peer in [1, 2, 3] {
-        joiner.compared(node(peer), first, Claim::Replica);
+        joiner.compared(node(peer), first, Ownership::Replica);
     }
     assert!(joiner.is_complete(first));
 }
@@ -265,11 +265,11 @@ fn who_went_before_the_replicas_of_now_had_what_it_holds_is_waited_for() {
     let first = first.unwrap();
     joiner.set_reached(|peer| *peer != node(5));
     for peer in [1, 2, 3, 4] {
-        joiner.compared(node(peer), first, Claim::Replica);
+        joiner.compared(node(peer), first, Ownership::Replica);
     }
     assert!(!joiner.is_complete(first));
     assert!(joiner.due_with(node(5)).contains(first));
     joiner.set_reached(|_| true);
-    joiner.compared(node(5), first, Claim::Replica);
+    joiner.compared(node(5), first, Ownership::Replica);
     assert!(joiner.is_complete(first));
 }
