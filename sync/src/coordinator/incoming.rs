@@ -40,6 +40,7 @@ struct PushReceipt {
 
 /// Merges the items that a peer has pushed, and acknowledges them once they are durable.
 pub(crate) fn receive_push(from: NodeId, id: u64, items: Vec<Item>, node: &mut LocalNode) {
+    let unstored_before = node.history.unstored_versions();
     let mut receipt = PushReceipt::default();
     for (at, item) in (0..).zip(&items) {
         match receive_item(from, item, node) {
@@ -63,9 +64,14 @@ pub(crate) fn receive_push(from: NodeId, id: u64, items: Vec<Item>, node: &mut L
     };
     let refused = receipt.remarks;
     let message = Message::PushAck { id, refused };
-    node.io
-        .journal
-        .hold_until(batch, Output::Send { to: from, message });
+    let ack = Output::Send { to: from, message };
+
+    // A version of a file that arrives after its successor reaches the disk in a later batch.
+    if node.history.unstored_versions() > unstored_before {
+        node.history.acknowledge_when_stored(ack, &node.io);
+    } else {
+        node.io.journal.hold_until(batch, ack);
+    }
 }
 
 impl PushReceipt {

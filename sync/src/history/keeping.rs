@@ -406,6 +406,7 @@ impl History {
             return;
         }
         self.keep_late_versions(io, policies);
+        self.late_versions.release_acks(io);
         if !self.walks && self.next_walk <= io.now {
             self.begin_walk(io);
         }

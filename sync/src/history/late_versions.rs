@@ -2,13 +2,18 @@
 //!
 //! A neighbour may edit a file and reach the replicas before its author does. The original then
 //! changes nothing in the merge, but it is a version of the file, and joins the history.
+//! Until then it is only in memory, so the acknowledgement of its push waits, too.
 
+use core::time::Duration;
 use std::collections::VecDeque;
 
 use meshwork_crdt::internals::live_dots;
 use meshwork_crdt::{CausalContext, Object};
+use meshwork_membership::Time;
 
+use crate::io::Io;
 use crate::key::Key;
+use crate::output::Output;
 
 /// The versions that wait until the store returns all earlier states of their keys.
 #[derive(Debug, Default)]
@@ -17,6 +22,8 @@ pub(super) struct LateVersions {
     bytes: usize,
     /// The batch with the latest states of these keys.
     pub(super) batch: u64,
+    /// The acknowledgements of the pushes with these versions, each with the end of its wait.
+    acks: VecDeque<(Time, Output)>,
 }
 
 /// A delta with a version that was superseded before its arrival.
@@ -41,7 +48,14 @@ pub(super) enum VersionOrder {
 /// The memory for waiting versions. Further versions are not kept.
 const BYTES_MAX: usize = 32 << 20;
 
+/// The longest wait of an acknowledgement. It has to end before the sender repeats its push.
+const ACK_WAIT_MAX: Duration = Duration::from_secs(2);
+
 impl LateVersions {
+    pub(super) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
@@ -75,6 +89,18 @@ impl LateVersions {
             }
         }
         taken
+    }
+
+    pub(super) fn hold_ack(&mut self, ack: Output, now: Time) {
+        self.acks.push_back((now + ACK_WAIT_MAX, ack));
+    }
+
+    /// Sends the acknowledgements with the open batch, once no version waits any more.
+    pub(super) fn release_acks(&mut self, io: &mut Io) {
+        let is_done = self.waiting.is_empty();
+        while let Some((_, ack)) = self.acks.pop_front_if(|it| is_done || it.0 <= io.now) {
+            io.journal.hold_until(io.journal.latest(), ack);
+        }
     }
 
     pub(super) fn remove(&mut self, is_meant: impl Fn(&Key) -> bool) {

@@ -9,6 +9,7 @@ use crate::history::state::{At, PastRecord};
 use crate::history::thinning::Stagger;
 use crate::io::Io;
 use crate::key::Key;
+use crate::output::Output;
 use crate::policy::Policies;
 
 /// Number of versions that one step examines. Each may read the latest states of its key.
@@ -23,6 +24,17 @@ impl History {
             self.late_versions.batch = io.journal.latest();
             self.collect_history_soon(io);
         }
+    }
+
+    /// The number of late versions that are only in memory.
+    pub(crate) fn unstored_versions(&self) -> usize {
+        self.late_versions.len()
+    }
+
+    /// Delays an acknowledgement until the late versions are stored. A crash would lose them, and the
+    /// sender would not repeat them.
+    pub(crate) fn acknowledge_when_stored(&mut self, ack: Output, io: &Io) {
+        self.late_versions.hold_ack(ack, io.now);
     }
 
     /// Keeps the next late versions.

@@ -3,11 +3,13 @@
 use meshwork_crdt::{Object, Op};
 
 use super::tests::{ask, at_second};
+use crate::coordinator::incoming::receive_push;
 use crate::file_seal::sealed_file;
 use crate::merge::arrival::{Arrival, DeltaOrigin};
+use crate::message::Message;
 use crate::message::history::HistoryOf;
 use crate::store::Space;
-use crate::tests::{TestNode, delta, key};
+use crate::tests::{TestNode, delta, id, item, key};
 
 /// A value of this length that begins with its number.
 fn value(number: u64, bytes: usize) -> Vec<u8> {
@@ -170,6 +172,29 @@ fn versions_that_arrive_after_their_successor_join_the_history_once_and_in_order
         assert_eq!(kept(&mut here), [3, 2, 1, 0]);
     }
     assert_eq!(here.object("a/x"), author);
+}
+
+#[test]
+fn a_late_version_is_acknowledged_only_when_it_is_in_the_history() {
+    let mut here = TestNode::new(1, 1..=2);
+    let original = delta(&Object::new(), (2, 1), &file(0, 30_000));
+    let mut edited = original.clone();
+    edited.join(&delta(&original, (3, 1), &file(1, 30_000)));
+    here.connect(2);
+
+    let has_ack = |here: &mut TestNode| {
+        let sent = here.sent_to(2);
+        sent.iter().any(|it| matches!(it, Message::PushAck { .. }))
+    };
+    receive_push(id(2), 1, vec![item("a/x", &edited)], &mut here.node);
+    assert!(has_ack(&mut here));
+    receive_push(id(2), 2, vec![item("a/x", &original)], &mut here.node);
+    assert!(!has_ack(&mut here));
+
+    let node = &mut here.node;
+    node.history.collect_history(&mut node.io, &node.policies);
+    assert!(has_ack(&mut here));
+    assert_eq!(kept(&mut here), [0]);
 }
 
 #[test]

@@ -132,6 +132,7 @@ impl HouseholdRun {
     /// Saves the document several times, more often than any period of the history allows for.
     async fn save_document(&mut self, laptop: usize) -> Worked {
         for _ in 0..2 + self.book.below(14) {
+            self.await_restart(laptop).await;
             self.saves += 1;
             let file = document(self.saves);
             let entry = self.entry(laptop, DOCUMENT)?;
@@ -156,6 +157,7 @@ impl HouseholdRun {
 
     /// Writes the photos into the folder of a laptop, which lends them to its node.
     async fn fill_folder(&self, laptop: usize) -> Worked {
+        self.await_restart(laptop).await;
         let at = self.run_of(laptop)?;
         for (name, file) in self.files_on(laptop).await? {
             let id = file.content_id();
@@ -176,6 +178,7 @@ impl HouseholdRun {
 
     /// Waits like `folder status --wait`, and returns whether the folder became safe.
     async fn wait(&self, laptop: usize) -> Worked<bool> {
+        self.await_restart(laptop).await;
         let (mesh, at) = (self.mesh(laptop)?, self.run_of(laptop)?);
         let until = self.world.now() + WAIT_MAX;
         compare_with_servers(&mesh).await;
@@ -213,6 +216,7 @@ impl HouseholdRun {
 
     /// Checks that all laptops may be destroyed at this moment.
     async fn check_server_has(&self, laptop: usize, files: &BTreeMap<u8, FileValue>) -> Worked {
+        self.await_restart(SERVER).await;
         let (server, stored) = (self.run_of(SERVER)?, self.files_on(SERVER).await?);
         for (name, file) in files {
             let has_content = *name == DOCUMENT
@@ -231,6 +235,7 @@ impl HouseholdRun {
     /// Checks that a machine can restore the version before the last save.
     async fn check_last_good_version(&self, machine: usize) -> Worked {
         let (key, wanted) = (key_of(DOCUMENT), document(self.saves - 1));
+        self.await_restart(machine).await;
         let mesh = self.mesh(machine)?;
 
         for listed in mesh.history(&key, None, secs(5)).await?.versions {
@@ -252,6 +257,14 @@ impl HouseholdRun {
             files.extend(found.map(|it| (name, it.into_latest())));
         }
         Ok(files)
+    }
+
+    /// Waits for a machine that has crashed while it received a content.
+    async fn await_restart(&self, machine: usize) {
+        let until = self.world.now() + WAIT_MAX;
+        while self.world.mesh(machine).is_none() && self.world.now() < until {
+            self.world.sleep(Duration::from_millis(10)).await;
+        }
     }
 
     fn entry(&self, machine: usize, name: u8) -> Worked<FileEntry> {
