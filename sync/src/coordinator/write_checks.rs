@@ -160,10 +160,15 @@ fn check_object_size(object: &Object, delta: &Object, node: &LocalNode) -> Resul
     joined.join(delta);
 
     let bytes_max = node.io.config.object_bytes_max;
-    if joined.encode().len() <= bytes_max {
+    let joined_bytes = joined.encode().len();
+    if joined_bytes <= bytes_max {
         return Ok(());
     }
 
+    // Concurrent writes can take an object beyond the limit, and removals must still work there.
     let bytes = object.encode().len();
+    if joined_bytes < bytes {
+        return Ok(());
+    }
     Err(WriteError::ObjectTooLarge { bytes, bytes_max })
 }

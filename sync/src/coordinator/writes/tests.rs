@@ -90,6 +90,30 @@ fn a_replica_counts_once_however_often_it_acknowledges_a_write() {
     assert!(matches!(&results[..], [Ok(done)] if done.acknowledged == 3));
 }
 
+#[test]
+fn a_set_that_merges_have_grown_beyond_the_limit_can_shrink_but_not_grow() {
+    let mut here = TestNode::new(1, 1..=1);
+    here.node.io.config.object_bytes_max = 1_000;
+    for writer in 2..7 {
+        here.merge("notes/a", (writer, 1), &Op::Insert(vec![writer; 400]));
+    }
+
+    let mut cache = Cache::open(&here.node).unwrap();
+    let mut coordinator = Coordinator::new(Merges::default(), here.node.io.now);
+    let mut run = |op: Op| {
+        let change = KeyChange {
+            work: op.into(),
+            ..put(Level::Local)
+        };
+        coordinator.change(1, change, &mut here.node, &mut cache);
+        written(&mut here).remove(0)
+    };
+
+    run(Op::Remove(vec![2; 400])).unwrap();
+    let grown = run(Op::Insert(vec![2]));
+    assert!(matches!(grown, Err(WriteError::ObjectTooLarge { .. })));
+}
+
 /// Returns the bytes that 400 writes of a key store in its object and in the outbox, after so
 /// many replicas have written it in turn.
 fn stored(replicas: u64, op: &Op) -> [usize; 2] {
