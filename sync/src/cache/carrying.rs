@@ -8,6 +8,7 @@ use meshwork_membership::NodeId;
 use crate::cache::Cache;
 use crate::cache::carried::Parcel;
 use crate::cache::last_copies::may_send;
+use crate::history::effects::has_file;
 use crate::io::Io;
 use crate::io::timers::Timer;
 use crate::key::{Key, Prefix};
@@ -82,7 +83,7 @@ impl Cache {
             reachable.filter(|(key, it)| is_whole(key) || self.carried.is_due(key, **it, node));
         for key in Vec::from_iter(due.take(CHECKED_MAX).map(|it| it.0.clone())) {
             if node.holdings.is_whole(key.position().partition()) {
-                self.deliver_carried(&key, &CausalContext::new(), node);
+                self.deliver_whole(&key, node);
             } else {
                 self.check_kept(key, node);
             }
@@ -129,8 +130,35 @@ impl Cache {
     pub(crate) fn unload(&mut self, node: &mut LocalNode) {
         let ends = |key: &&Key| !node.io.takes_writes || !self.keeps(key);
         for key in Vec::from_iter(self.carried_keys().filter(ends).cloned()) {
-            self.deliver_carried(&key, &CausalContext::new(), node);
+            self.deliver_whole(&key, node);
         }
+    }
+
+    /// Whether a delta has a mirrored file of which only replicas on laptops are connected.
+    ///
+    /// Their confirmation would end the carrying, although they may be lost before they reach a server.
+    /// The mirror therefore queues such a version itself, and a wait for the folder includes it.
+    pub(crate) fn is_file_without_server(
+        &self,
+        key: &Key,
+        delta: &Object,
+        node: &LocalNode,
+    ) -> bool {
+        let position = key.position();
+        let is_mirrored =
+            self.mirrors.keeps(key) && !node.holdings.is_replica(position.partition());
+        if !is_mirrored || !has_file(delta) {
+            return false;
+        }
+
+        let servers = node.holdings.placement().servers();
+        let reaches_server = servers.iter().any(|it| node.io.is_connected(it));
+        !servers.is_empty() && !reaches_server && node.reaches_any(&position)
+    }
+
+    /// Queues the state of a key for its replicas, which ends its carrying.
+    pub(crate) fn deliver_whole(&mut self, key: &Key, node: &mut LocalNode) {
+        self.deliver_carried(key, &CausalContext::new(), node);
     }
 
     fn deliver_carried(&mut self, key: &Key, known: &CausalContext, node: &mut LocalNode) {

@@ -121,7 +121,9 @@ impl Intake<'_> {
         self.cache.stay_kept(key, self.node);
         let is_new =
             !delta.is_empty() && self.cache.merge_pulled(self.source, key, &delta, self.node);
-        if is_new && !copy.is_delivered {
+        if is_new && self.cache.is_file_without_server(key, &delta, self.node) {
+            self.cache.deliver_whole(key, self.node);
+        } else if is_new && !copy.is_delivered {
             self.cache.carry(key, Some(self.source), &mut self.node.io);
         }
         if let Some(now) = self.catalogues.update(key, self.node, self.cache) {

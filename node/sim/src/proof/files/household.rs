@@ -178,12 +178,17 @@ impl HouseholdRun {
 
     /// Waits like `folder status --wait`, and returns whether the folder became safe.
     async fn wait(&self, laptop: usize) -> Worked<bool> {
-        self.await_restart(laptop).await;
-        let (mesh, at) = (self.mesh(laptop)?, self.run_of(laptop)?);
         let until = self.world.now() + WAIT_MAX;
-        compare_with_servers(&mesh).await;
+        let mut asked_run = None;
 
         while self.world.now() < until {
+            // A crash of the laptop ends the command, and its user starts it again.
+            self.await_restart(laptop).await;
+            let (mesh, at) = (self.mesh(laptop)?, self.run_of(laptop)?);
+            if asked_run.replace(at.run) != Some(at.run) {
+                compare_with_servers(&mesh).await;
+            }
+
             let are_keys_safe = undelivered_keys(&mesh, format!("{ALBUM}/").parse()?);
             let are_keys_safe = are_keys_safe.await.is_none();
             let files = self.files_on(laptop).await?;
