@@ -19,7 +19,7 @@ pub(crate) mod audit;
 pub(crate) mod contact;
 pub(crate) mod rounds;
 pub(crate) mod serve;
-mod servers;
+pub(crate) mod servers;
 pub(crate) mod sessions;
 pub(crate) mod settling;
 pub(crate) mod shipment;

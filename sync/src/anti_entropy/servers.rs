@@ -51,7 +51,8 @@ impl ServerComparisons {
     }
 }
 
-fn awaited_servers(node: &LocalNode) -> BTreeSet<NodeId> {
+/// Returns the servers, or none if this node is one.
+pub(crate) fn awaited_servers(node: &LocalNode) -> BTreeSet<NodeId> {
     let servers = node.holdings.placement().servers();
     match servers.contains(&node.io.me) {
         true => BTreeSet::new(),

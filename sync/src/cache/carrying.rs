@@ -8,7 +8,6 @@ use meshwork_membership::NodeId;
 use crate::cache::Cache;
 use crate::cache::carried::Parcel;
 use crate::cache::last_copies::may_send;
-use crate::history::effects::has_file;
 use crate::io::Io;
 use crate::io::timers::Timer;
 use crate::key::{Key, Prefix};
@@ -134,34 +133,18 @@ impl Cache {
         }
     }
 
-    /// Whether a delta has a mirrored file of which only replicas on laptops are connected.
-    ///
-    /// Their confirmation would end the carrying, although they may be lost before they reach a server.
-    /// The mirror therefore queues such a version itself, and a wait for the folder includes it.
-    pub(crate) fn is_file_without_server(
-        &self,
-        key: &Key,
-        delta: &Object,
-        node: &LocalNode,
-    ) -> bool {
-        let position = key.position();
-        let is_mirrored =
-            self.mirrors.keeps(key) && !node.holdings.is_replica(position.partition());
-        if !is_mirrored || !has_file(delta) {
-            return false;
-        }
-
-        let servers = node.holdings.placement().servers();
-        let reaches_server = servers.iter().any(|it| node.io.is_connected(it));
-        !servers.is_empty() && !reaches_server && node.reaches_any(&position)
-    }
-
     /// Queues the state of a key for its replicas, which ends its carrying.
-    pub(crate) fn deliver_whole(&mut self, key: &Key, node: &mut LocalNode) {
+    fn deliver_whole(&mut self, key: &Key, node: &mut LocalNode) {
         self.deliver_carried(key, &CausalContext::new(), node);
     }
 
-    fn deliver_carried(&mut self, key: &Key, known: &CausalContext, node: &mut LocalNode) {
+    /// Queues the writes of a key that are not `known`, which ends its carrying.
+    pub(crate) fn deliver_carried(
+        &mut self,
+        key: &Key,
+        known: &CausalContext,
+        node: &mut LocalNode,
+    ) {
         let position = key.position();
         if may_send(key, node) {
             if self.wake_copy(&position, node).is_err() {

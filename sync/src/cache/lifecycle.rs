@@ -108,13 +108,7 @@ impl Cache {
     /// Merges a replica's state of a key that is placed elsewhere into this node's copy. The copy
     /// serves reads while no replica is reachable.
     pub(crate) fn keep_found(&mut self, key: &Key, found: &Object, node: &mut LocalNode) {
-        let is_owed = self.is_file_without_server(key, found, node)
-            && !self.version_here(key, node).is_superset(found.version());
-
         self.merge_into_copy(Arrival::new(key, found, DeltaOrigin::Answer), node);
-        if is_owed {
-            self.deliver_whole(key, node);
-        }
     }
 
     /// Merges a delta for a key that is placed elsewhere, if this node caches or mirrors it.

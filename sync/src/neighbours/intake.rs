@@ -10,6 +10,7 @@ use crate::local_node::{LocalNode, MERGED_FACTOR};
 use crate::message::mirror::{ListedPartition, PulledCopy, SourceStanding};
 use crate::neighbours::catalogue::{Catalogue, Catalogues};
 use crate::neighbours::contacts::Contacts;
+use crate::neighbours::servers::MirrorComparisons;
 use crate::policy::tokens::Right;
 use crate::reconcile::ShortId;
 use crate::storage::seen::with_removals;
@@ -19,6 +20,7 @@ pub(super) struct Intake<'a> {
     pub(super) source: NodeId,
     pub(super) catalogues: &'a mut Catalogues,
     pub(super) contacts: &'a mut Contacts,
+    pub(super) servers: &'a mut MirrorComparisons,
     pub(super) node: &'a mut LocalNode,
     pub(super) cache: &'a mut Cache,
 }
@@ -121,9 +123,7 @@ impl Intake<'_> {
         self.cache.stay_kept(key, self.node);
         let is_new =
             !delta.is_empty() && self.cache.merge_pulled(self.source, key, &delta, self.node);
-        if is_new && self.cache.is_file_without_server(key, &delta, self.node) {
-            self.cache.deliver_whole(key, self.node);
-        } else if is_new && !copy.is_delivered {
+        if is_new && !copy.is_delivered {
             self.cache.carry(key, Some(self.source), &mut self.node.io);
         }
         if let Some(now) = self.catalogues.update(key, self.node, self.cache) {
@@ -172,20 +172,34 @@ impl Intake<'_> {
         if self.cache.omit_deleted(key, &deleted, self.node) {
             self.contacts.ask_to_compare(None, &mut self.node.io);
         }
-        if seen.standing == SourceStanding::Mirror
-            || self.cache.carries(key)
-            || !self.cache.rests(&key.position())
-        {
+        if seen.standing == SourceStanding::Mirror {
             return;
         }
+
+        // The outbox and the carrying look after their own keys, but any replica satisfies them.
+        let is_resting = !self.cache.carries(key) && self.cache.rests(&key.position());
+        let is_awaited = self.servers.awaits(self.source, key);
+        if !is_resting && !is_awaited {
+            return;
+        }
+
         let own = self.cache.mirrored_copy(key, self.node);
-        let mut ahead = own.version().clone();
-        ahead.subtract(theirs);
         if theirs.is_empty() && !own.has_value() {
-            if seen.covers_all && seen.standing == SourceStanding::Current {
+            if is_resting && seen.covers_all && seen.standing == SourceStanding::Current {
                 self.cache.drop_kept(key, self.node);
             }
-        } else if !deleted.has_writes_of(&ahead) && !self.cache.keeps_all(key.namespace()) {
+            return;
+        }
+
+        let mut ahead = own.version().clone();
+        ahead.subtract(theirs);
+        if deleted.has_writes_of(&ahead) {
+            return;
+        }
+
+        if is_awaited {
+            self.cache.deliver_carried(key, theirs, self.node);
+        } else if !self.cache.keeps_all(key.namespace()) {
             // The replica lacks writes, and no survey covers a mirrored prefix.
             self.cache.carry(key, None, &mut self.node.io);
         }

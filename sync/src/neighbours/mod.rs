@@ -6,6 +6,7 @@
 //! 3. The [intake] checks rights, and leaves out deleted writes. A mirror learns these from its
 //!    neighbours, and in [pulls from the replicas](deletions).
 //! 4. The cache [carries](crate::cache::carried) undelivered changes home.
+//! 5. For a user that waits, a mirror compares its keys with the [servers].
 //!
 //! `docs/neighbour-sync.md` argues why no deleted key returns.
 
@@ -16,6 +17,7 @@ mod deletions;
 mod intake;
 mod pull;
 mod serve;
+mod servers;
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meshwork_dht::{Partition, Partitions};
 use meshwork_membership::{NodeId, Time};
 
+use crate::anti_entropy::servers::awaited_servers;
 use crate::cache::Cache;
 use crate::io::Io;
 use crate::io::timers::Timer;
@@ -36,6 +39,7 @@ use crate::neighbours::contacts::Contacts;
 use crate::neighbours::deletions::ReplicaPulls;
 use crate::neighbours::intake::Intake;
 use crate::neighbours::pull::Pull;
+use crate::neighbours::servers::{ComparisonStep, MirrorComparisons};
 use crate::policy::tokens::Right;
 use crate::terms::Terms;
 
@@ -55,6 +59,7 @@ pub(crate) struct Neighbours {
     catalogues: Catalogues,
     pulls: BTreeMap<NodeId, Pull>,
     replicas: ReplicaPulls,
+    servers: MirrorComparisons,
     /// The question of each peer that waits for a catalogue.
     held: BTreeMap<NodeId, (u64, PullQuestion)>,
     review_at: Option<Time>,
@@ -328,6 +333,51 @@ impl Neighbours {
         self.advance(node, cache);
     }
 
+    /// Lets each mirror compare its keys with the servers again, because a user begins to wait.
+    pub(crate) fn restart_server_comparisons(&mut self) {
+        self.servers.restart();
+    }
+
+    /// Returns the connected servers that may lack writes of the mirror of a prefix, and continues
+    /// to compare with them.
+    pub(crate) fn compare_with_servers(
+        &mut self,
+        prefix: &Prefix,
+        node: &mut LocalNode,
+        cache: &mut Cache,
+    ) -> BTreeSet<NodeId> {
+        let mut unconfirmed = BTreeSet::new();
+        let Some(mirror) = self.mirrored.iter().find(|it| it.contains(prefix)) else {
+            return unconfirmed;
+        };
+        let scope = PullScope {
+            prefix: mirror.clone(),
+            is_of_replica: true,
+        };
+
+        let mut servers = awaited_servers(node);
+        servers.retain(|it| node.io.is_connected(it) && node.io.peers.speaks(*it, Terms::V6));
+        for server in servers {
+            let pull = self.pulls.get(&server);
+            let is_pulling = pull.is_some_and(|it| it.scopes().any(|it| *it == scope));
+
+            match self.servers.next_step(server, mirror, node) {
+                ComparisonStep::Done => continue,
+                ComparisonStep::Pull(partitions) if !is_pulling => {
+                    let pull = self.pulls.entry(server).or_default();
+                    pull.compare(scope.clone(), &partitions);
+                }
+                ComparisonStep::Pull(_) | ComparisonStep::Waiting => {}
+            }
+            unconfirmed.insert(server);
+        }
+
+        if !unconfirmed.is_empty() {
+            self.advance(node, cache);
+        }
+        unconfirmed
+    }
+
     /// Fills the catalogues further, and continues the work that has waited for them.
     pub(crate) fn walk(&mut self, node: &mut LocalNode, cache: &mut Cache) {
         if self.catalogues.walk(node, cache) {
@@ -362,6 +412,7 @@ impl Neighbours {
                     catalogues,
                     contacts,
                     pulls,
+                    servers,
                     ..
                 } = self;
                 if let Some(pull) = pulls.get_mut(&from) {
@@ -372,6 +423,7 @@ impl Neighbours {
                             source: from,
                             catalogues,
                             contacts,
+                            servers,
                             node,
                             cache,
                         },
@@ -436,6 +488,7 @@ impl Neighbours {
                 catalogues,
                 contacts,
                 pulls,
+                servers,
                 ..
             } = self;
             let mut pull = pulls.remove(&source).unwrap_or_default();
@@ -446,6 +499,7 @@ impl Neighbours {
                     source,
                     catalogues,
                     contacts,
+                    servers,
                     node,
                     cache,
                 },

@@ -45,6 +45,9 @@ struct Comparison {
     awaited: BTreeSet<Key>,
     /// The partitions that are complete here at the end, because they are at the source.
     fills: Option<Box<Partitions>>,
+    /// The partitions in which the end proves that all keys were compared with a complete replica.
+    confirms: Box<Partitions>,
+    began: Time,
 }
 
 #[derive(Debug)]
@@ -185,6 +188,12 @@ impl Pull {
                     .cache
                     .complete_offline(&comparison.scope.prefix, filled, intake.node);
             }
+            intake.servers.note_pulled(
+                intake.source,
+                &comparison.scope.prefix,
+                &comparison.confirms,
+                comparison.began,
+            );
             self.comparison = None;
         }
         let (scope, partitions) = self.due.first_key_value()?;
@@ -213,8 +222,16 @@ impl Pull {
             ) => {
                 self.has_failed |= scope.is_of_replica && standing != SourceStanding::Current;
                 Comparison::begin(scope, &partitions, &groups, intake).map(|it| {
-                    let fills = is_complete.then_some(partitions);
-                    self.comparison = Some(Comparison { fills, ..it });
+                    let confirms = match standing {
+                        SourceStanding::Mirror => Box::default(),
+                        SourceStanding::Isolated | SourceStanding::Current => partitions.clone(),
+                    };
+                    self.comparison = Some(Comparison {
+                        fills: is_complete.then_some(partitions),
+                        confirms,
+                        began: asked.since,
+                        ..it
+                    });
                 })
             }
             (Subject::Partitions(count), PullAnswer::Listed(listed))
@@ -240,6 +257,9 @@ impl Pull {
         let ((partition, _), prefix) =
             (comparison.differing.pop_first()?, &comparison.scope.prefix);
         let seen = intake.read_seen(partition, &listed)?;
+        if seen.standing == SourceStanding::Mirror {
+            comparison.confirms.remove(partition);
+        }
         for (key, version) in listed.others {
             (prefix.covers(&key) && key.position().partition() == partition).then_some(())?;
             comparison.awaited.insert(key.clone());
@@ -329,6 +349,8 @@ impl Comparison {
             listed: BTreeMap::new(),
             awaited: BTreeSet::new(),
             fills: None,
+            confirms: Box::default(),
+            began: Time::ZERO,
         })
     }
 
@@ -363,6 +385,7 @@ impl Comparison {
     fn end(&mut self, key: &Key, taken: Option<()>) {
         if self.awaited.remove(key) && taken.is_none() {
             self.listed.remove(&key.position().partition());
+            self.confirms.remove(key.position().partition());
             self.fills = None;
         }
     }

@@ -6,6 +6,7 @@ use meshwork_crdt::Hlc;
 use meshwork_membership::{NodeId, Time};
 
 use crate::delivery::pushes::handle_short_of_room;
+use crate::key::Prefix;
 use crate::replication::Replication;
 use crate::request::StoreFailure;
 
@@ -35,11 +36,13 @@ impl Replication {
         self.audit.progress(&self.node)
     }
 
-    /// Begins to compare the partitions of this node with the servers, because a user waits for them.
+    /// Begins to compare the replicas and mirrors of this node with the servers, because a user waits
+    /// for them.
     #[doc(hidden)]
     pub fn compare_with_servers(&mut self, now: Time) {
         self.node.io.now = now;
         self.anti_entropy.servers.begin(&self.node);
+        self.neighbours.restart_server_comparisons();
         self.unconfirmed_servers(now);
     }
 
@@ -54,6 +57,18 @@ impl Replication {
             self.anti_entropy.sync_where_due(node, &self.gc);
         }
         servers
+    }
+
+    /// Returns the connected servers that may lack mirrored keys under a prefix, and continues to
+    /// compare with them.
+    ///
+    /// The comparison queues each write that a server lacks. The caller therefore waits for the outbox
+    /// before this call, so that no write travels twice, and after it.
+    #[doc(hidden)]
+    pub fn servers_behind_mirror(&mut self, now: Time, prefix: &Prefix) -> BTreeSet<NodeId> {
+        self.node.io.now = now;
+        self.neighbours
+            .compare_with_servers(prefix, &mut self.node, &mut self.cache)
     }
 
     /// Prepares an orderly stop.

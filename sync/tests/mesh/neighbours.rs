@@ -515,3 +515,52 @@ fn a_carrier_that_waits_for_its_writes_does_not_rely_on_their_author() {
     assert!(sim.core(B).has_arrived(None));
     assert_eq!(sum(&stored(&sim, 0, "shop/sold")), 5);
 }
+
+#[test]
+fn a_waiting_mirror_sends_the_server_the_writes_that_only_replicas_on_laptops_have() {
+    let mut sim = start(&[]);
+    for n in 0..6 {
+        sim.on(n, |core| core.set_servers([id(0)].into()));
+        sim.set_view(n, view(0..3));
+    }
+    sim.keep(A, "shop");
+    change(&mut sim, 0, "shop/edited", Op::Put(vec![1]));
+    change(&mut sim, 0, "shop/deleted", Op::Put(vec![1]));
+    sim.run_for(secs(12));
+
+    // The two other replicas are laptops, which are lost after the mirror has fetched their writes.
+    sim.side[1..].fill(1);
+    sim.cut();
+    let names = ["shop/new", "shop/edited", "shop/deleted"];
+    for (name, op) in names
+        .into_iter()
+        .zip([Op::Add(1), Op::Put(vec![2]), Op::Delete])
+    {
+        change(&mut sim, 1, name, op);
+    }
+    sim.run_for(secs(5));
+    let mirrored = names.map(|name| stored(&sim, A, name));
+    assert!(mirrored[0].has_value() && !mirrored[2].has_value());
+    sim.crash(1);
+    sim.crash(2);
+
+    let shop = Prefix::whole("shop");
+    let now = sim.now;
+    sim.on(A, |core| core.compare_with_servers(now));
+    sim.side.fill(0);
+    sim.connect(0, A);
+    let is_delivered = (0..100).any(|_| {
+        let (now, mut is_done) = (sim.now, false);
+        sim.on(A, |core| {
+            is_done =
+                core.has_arrived(Some(&shop)) && core.servers_behind_mirror(now, &shop).is_empty();
+        });
+        if !is_done {
+            sim.run_for(Duration::from_millis(10));
+        }
+        is_done
+    });
+
+    assert!(is_delivered);
+    assert_eq!(names.map(|name| stored(&sim, 0, name)), mirrored);
+}

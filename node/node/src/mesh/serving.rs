@@ -142,7 +142,12 @@ pub async fn undelivered_keys(mesh: &Mesh, prefix: Prefix) -> Option<Undelivered
         };
         let mut members = node.unconfirmed_servers(clock.now);
         if is_current && !is_owing && members.is_empty() && node.has_arrived(Some(&prefix)) {
-            return None;
+            // Only now does the mirror have all versions that it will compare.
+            let replication = node.replication_mut();
+            members = replication.servers_behind_mirror(clock.now, &mirror);
+            if members.is_empty() {
+                return None;
+            }
         }
 
         // A sleeping laptop lacks the changes as well, but no wait depends on it.
@@ -156,7 +161,7 @@ pub async fn undelivered_keys(mesh: &Mesh, prefix: Prefix) -> Option<Undelivered
     found.await.unwrap_or(Some(UndeliveredKeys::default()))
 }
 
-/// Begins to compare the replicas on this node with the servers, because a user waits for them.
+/// Begins to compare the keys on this node with the servers, because a user waits for them.
 pub async fn compare_with_servers(mesh: &Mesh) {
     mesh.call(|node, clock| node.replication_mut().compare_with_servers(clock.now))
         .await;
