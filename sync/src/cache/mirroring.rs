@@ -212,9 +212,11 @@ impl Cache {
     /// Whether this node mirrors the namespace of a key, and has fetched all reported changes of the
     /// key's partition.
     pub(crate) fn mirrors_currently(&self, key: &Key, node: &LocalNode) -> bool {
-        let partition = [key.position().partition()].into();
-        let current = self.lists_alone(key.namespace(), &partition, node);
-        !current.is_empty()
+        let partition = key.position().partition();
+        let followed = self.followed(key.namespace(), node);
+        followed.is_some_and(|(kept, mut coming)| {
+            has_compared(kept, partition, node) && coming.all(|it| it != partition)
+        })
     }
 
     /// The partitions whose names this node can list alone, because it mirrors the whole namespace.
@@ -226,37 +228,53 @@ impl Cache {
         partitions: &Partitions,
         node: &LocalNode,
     ) -> Partitions {
-        let kept = self.mirrors.namespaces.get(namespace);
-        let kept = kept.filter(|_| self.mirrors.keeps_all(namespace));
+        let Some((kept, coming)) = self.followed(namespace, node) else {
+            return Partitions::new();
+        };
+
+        let mut current = partitions - &coming.collect();
+        current.retain(|it| has_compared(kept, it, node));
+        current
+    }
+
+    /// Returns the mirror of a whole namespace if peers report its changes, with the partitions of
+    /// the reported changes that have yet to arrive.
+    fn followed(
+        &self,
+        namespace: &str,
+        node: &LocalNode,
+    ) -> Option<(&Kept, impl Iterator<Item = Partition>)> {
+        let kept = self.mirrors.namespaces.get(namespace)?;
+
         // Peers only report changes under a limited number of prefixes.
         let is_able = node.watch.hears_of(namespace, &node.io)
             && node.storage.is_named()
             && hears_of_all(node);
-        let due = self.mirrors.due.partitions(namespace);
-        let (Some(kept), Some(due)) = (kept.filter(|_| is_able), due) else {
-            return Partitions::new();
-        };
+        if !is_able || !self.mirrors.keeps_all(namespace) {
+            return None;
+        }
+
         let Mirrors {
             wanted,
             fetching,
             late,
+            due,
             ..
         } = &self.mirrors;
-        let coming = wanted.keys().chain(fetching.keys()).chain(late);
-        let coming = coming.filter(|key| key.namespace() == namespace);
-        let coming = coming.map(|key| key.position().partition());
-        let coming = coming.chain(self.copies.fresh_in()).chain(due);
-        let coming: Partitions = coming.collect();
-        let is_here = |partition: Partition| {
-            let is_seen = kept.seen.contains(partition) && !kept.open.contains(partition);
-            let is_compared = is_seen && !kept.coming.contains_key(&partition);
-            !coming.contains(partition) && (node.holdings.is_whole(partition) || is_compared)
-        };
-        let known = partitions.iter();
-        known
-            .filter(|at| is_here(*at) && hears_of(*at, node))
-            .collect()
+        let keys = wanted.keys().chain(fetching.keys()).chain(late);
+        let keys = keys.filter(move |key| key.namespace() == namespace);
+        let coming = keys.map(|key| key.position().partition());
+        let coming = coming.chain(self.copies.fresh_in());
+        Some((kept, coming.chain(due.partitions(namespace)?)))
     }
+}
+
+/// Whether a mirror has compared a partition with its replicas, and receives their reports.
+fn has_compared(kept: &Kept, partition: Partition, node: &LocalNode) -> bool {
+    let is_seen = kept.seen.contains(partition) && !kept.open.contains(partition);
+    let is_compared = is_seen && !kept.coming.contains_key(&partition);
+
+    (node.holdings.is_whole(partition) || is_compared) && hears_of(partition, node)
 }
 
 /// The partitions that are to be mirrored but may not be complete on this node.

@@ -120,6 +120,13 @@ pub(crate) fn judge<'a>(
     Some(accepted)
 }
 
+impl MeshView<'_> {
+    /// Whether a delta may be forged in a way that deletes writes of this store.
+    pub(crate) fn suspects_forgery(&self, key: &Key, delta: &Object) -> bool {
+        may_name_own_dots(delta, self.free_dot) && self.policies.may_be_forged(key)
+    }
+}
+
 impl<'a> KeyState<'a> {
     /// Returns the state of a cached copy, or of the answers that a read has joined so far.
     pub(crate) const fn unstored(object: &'a Object) -> Self {
@@ -195,10 +202,9 @@ fn rescue_from_forgery(
     mesh: &MeshView<'_>,
 ) -> Option<Rescue> {
     let Arrival { key, delta, .. } = arrival;
-    let is_suspect = may_name_own_dots(delta, mesh.free_dot) && mesh.policies.may_be_forged(key);
 
     // A rescue must not bring back a value that is being erased.
-    if !is_suspect || mesh.policies.is_erased(key) {
+    if !mesh.suspects_forgery(key, delta) || mesh.policies.is_erased(key) {
         return None;
     }
 

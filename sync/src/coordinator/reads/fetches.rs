@@ -7,7 +7,6 @@ use crate::cache::Cache;
 use crate::cache::last_copies::CopyStanding;
 use crate::coordinator::reads::pending::{PendingRead, ReadPurpose};
 use crate::coordinator::reads::repair::repair_after_read;
-use crate::forgery::may_name_own_dots;
 use crate::io::tasks::Task;
 use crate::local_node::LocalNode;
 use crate::merge::arrival::{Arrival, DeltaOrigin};
@@ -92,8 +91,7 @@ pub(super) fn complete_copy(pending: &PendingRead, node: &mut LocalNode, cache: 
 
 /// Merges a forged answer into the object with the own writes, also on a node without a cache.
 fn merge_forged(PendingRead { key, merged, .. }: &PendingRead, node: &mut LocalNode) {
-    if may_name_own_dots(merged, node.storage.free_dot())
-        && node.policies.may_be_forged(key)
+    if node.mesh_view().suspects_forgery(key, merged)
         && node.io.store_failure().is_none()
         && node.storage.entry(&key.position(), &node.io).is_some()
     {
