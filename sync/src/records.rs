@@ -168,6 +168,9 @@ pub(crate) mod meta {
     /// Prefix for a segment and a slot (eight and two bytes, big-endian). The record contains
     /// overwritten states, or in slot 0 the index of the segment.
     pub(crate) const PAST_LOG: &[u8] = b"past-log/";
+    /// Prefix for a number (eight bytes, big-endian). The record contains a version of a file that
+    /// has arrived after its successor, until it joins the history.
+    pub(crate) const LATE_VERSION: &[u8] = b"late-version/";
     /// Prefix for the order in which superseded states are collected.
     pub(crate) const AGED: &[u8] = b"aged/";
     /// Prefix for a namespace, a zero byte and a name. The record contains the time at which the

@@ -38,11 +38,18 @@ fn kinds_of_stored_state() -> Vec<String> {
 
 /// Kinds that were added under the present number of the data folder, each with the reason why the
 /// previous release gives right answers without it.
-const SAFE_TO_IGNORE: &[(&str, &str)] = &[(
-    "meshwork.owner.",
-    "0.3.0 keeps the record, and takes the creator for the owner, as before the handover. It also \
+const SAFE_TO_IGNORE: &[(&str, &str)] = &[
+    (
+        "late-version/",
+        "the record exists for moments, and changes no key. The version joins the history after the next \
+     upgrade",
+    ),
+    (
+        "meshwork.owner.",
+        "0.3.0 keeps the record, and takes the creator for the owner, as before the handover. It also \
      ignores the erasure of such a creator, so the project stays whole",
-)];
+    ),
+];
 
 #[test]
 fn a_new_kind_of_stored_state_is_safe_to_ignore_or_raises_the_number_of_the_data_folder() {

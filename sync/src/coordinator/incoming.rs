@@ -40,7 +40,6 @@ struct PushReceipt {
 
 /// Merges the items that a peer has pushed, and acknowledges them once they are durable.
 pub(crate) fn receive_push(from: NodeId, id: u64, items: Vec<Item>, node: &mut LocalNode) {
-    let unstored_before = node.history.unstored_versions();
     let mut receipt = PushReceipt::default();
     for (at, item) in (0..).zip(&items) {
         match receive_item(from, item, node) {
@@ -56,22 +55,18 @@ pub(crate) fn receive_push(from: NodeId, id: u64, items: Vec<Item>, node: &mut L
     node.delivery
         .forward((from, id), relayed, &mut node.io, &node.holdings);
 
+    // A version of a file that arrives after its successor changes only the history.
+    let mut batch = receipt.batch.max(node.history.batch_of_late_versions());
+
     // Planted bug: the sender deletes its delta, although a crash of this node can undo the merge.
-    let batch = if planted(Bug::AckBeforeDurable) {
-        0
-    } else {
-        receipt.batch
-    };
+    if planted(Bug::AckBeforeDurable) {
+        batch = 0;
+    }
+
     let refused = receipt.remarks;
     let message = Message::PushAck { id, refused };
     let ack = Output::Send { to: from, message };
-
-    // A version of a file that arrives after its successor reaches the disk in a later batch.
-    if node.history.unstored_versions() > unstored_before {
-        node.history.acknowledge_when_stored(ack, &node.io);
-    } else {
-        node.io.journal.hold_until(batch, ack);
-    }
+    node.io.journal.hold_until(batch, ack);
 }
 
 impl PushReceipt {

@@ -123,6 +123,7 @@ impl History {
     pub(crate) fn restore(store: &dyn Store) -> Result<Self, ReadStore> {
         Ok(Self {
             log: StateLog::restore(store)?,
+            late_versions: LateVersions::restore(store)?,
             ..Self::default()
         })
     }
@@ -406,7 +407,6 @@ impl History {
             return;
         }
         self.keep_late_versions(io, policies);
-        self.late_versions.release_acks(io);
         if !self.walks && self.next_walk <= io.now {
             self.begin_walk(io);
         }

@@ -2,38 +2,39 @@
 //!
 //! A neighbour may edit a file and reach the replicas before its author does. The original then
 //! changes nothing in the merge, but it is a version of the file, and joins the history.
-//! Until then it is only in memory, so the acknowledgement of its push waits, too.
+//! Its place there depends on states that the store may not return yet, so it first waits in a record
+//! of its own. That record is in the batch of its arrival.
 
-use core::time::Duration;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use meshwork_crdt::internals::live_dots;
 use meshwork_crdt::{CausalContext, Object};
-use meshwork_membership::Time;
+use serde::{Deserialize, Serialize};
 
 use crate::io::Io;
 use crate::key::Key;
-use crate::output::Output;
+use crate::records::{self, meta};
+use crate::store::{ReadStore, Space, Store, all_slots};
 
 /// The versions that wait until the store returns all earlier states of their keys.
 #[derive(Debug, Default)]
 pub(super) struct LateVersions {
-    waiting: VecDeque<LateVersion>,
+    /// The versions in the order of their arrival, each with the number of its record.
+    waiting: VecDeque<(u64, LateVersion)>,
+    next_number: u64,
     bytes: usize,
-    /// The batch with the latest states of these keys.
+    /// The batch with the records of these versions, and with the latest states of their keys.
     pub(super) batch: u64,
-    /// The acknowledgements of the pushes with these versions, each with the end of its wait.
-    acks: VecDeque<(Time, Output)>,
 }
 
 /// A delta with a version that was superseded before its arrival.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct LateVersion {
     pub(super) key: Key,
-    pub(super) delta: Object,
+    #[serde(with = "serde_bytes")]
+    pub(super) delta: Vec<u8>,
     /// Whether the key had no value at the arrival.
     pub(super) is_key_deleted: bool,
-    bytes: usize,
 }
 
 /// The relation of a kept state to a late version.
@@ -45,68 +46,89 @@ pub(super) enum VersionOrder {
     Later,
 }
 
-/// The memory for waiting versions. Further versions are not kept.
+/// The size of all waiting versions. Further versions are not kept.
 const BYTES_MAX: usize = 32 << 20;
 
-/// The longest wait of an acknowledgement. It has to end before the sender repeats its push.
-const ACK_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The number of records that a start reads at once.
+const READ_AT_ONCE: usize = 64;
 
 impl LateVersions {
-    pub(super) fn len(&self) -> usize {
-        self.waiting.len()
+    pub(super) fn restore(store: &dyn Store) -> Result<Self, ReadStore> {
+        let mut versions = Self::default();
+        for slot in all_slots(store, Space::Meta, meta::LATE_VERSION, READ_AT_ONCE) {
+            let (record, value) = slot?;
+            let number = record.last_chunk().map(|it| u64::from_be_bytes(*it));
+            let late = value.and_then(|it| records::decode(&it).ok());
+
+            // A damaged record loses only its own version.
+            if let Some((number, late)) = number.zip(late) {
+                versions.push(number, late);
+            }
+        }
+        Ok(versions)
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// Adds a delta whose version `object` has superseded.
-    pub(super) fn add(&mut self, key: &Key, delta: &Object, object: &Object) {
-        if self.bytes >= BYTES_MAX {
+    /// Adds a delta whose version `object` has superseded, with the open batch.
+    pub(super) fn add(&mut self, key: &Key, delta: &Object, object: &Object, io: &mut Io) {
+        let late = LateVersion {
+            key: key.clone(),
+            delta: delta.encode(),
+            is_key_deleted: !object.has_value(),
+        };
+        if self.bytes >= BYTES_MAX || io.check_room(2 * late.bytes()).is_err() {
             return;
         }
 
-        let bytes = key.name().len() + delta.encode().len();
-        self.bytes += bytes;
-        self.waiting.push_back(LateVersion {
-            key: key.clone(),
-            delta: delta.clone(),
-            is_key_deleted: !object.has_value(),
-            bytes,
-        });
+        io.put_meta(record_key(self.next_number), records::encode(&late));
+        self.batch = io.journal.latest();
+        self.push(self.next_number, late);
+    }
+
+    fn push(&mut self, number: u64, late: LateVersion) {
+        self.next_number = number.saturating_add(1);
+        self.bytes += late.bytes();
+        self.waiting.push_back((number, late));
     }
 
     /// Takes up to `count` versions of different keys. Each further version of a key has to find
     /// the previous one in the store.
-    pub(super) fn take(&mut self, count: usize) -> Vec<LateVersion> {
-        let mut taken: Vec<LateVersion> = Vec::new();
-        for late in core::mem::take(&mut self.waiting) {
-            if taken.len() < count && taken.iter().all(|it| it.key != late.key) {
-                self.bytes -= late.bytes;
+    pub(super) fn take_next(&mut self, count: usize, io: &mut Io) -> Vec<LateVersion> {
+        let mut keys = BTreeSet::new();
+        self.take_if(|key| keys.len() < count && keys.insert(key.clone()), io)
+    }
+
+    /// Takes the versions whose keys are meant, and deletes their records with the open batch.
+    pub(super) fn take_if(
+        &mut self,
+        mut is_meant: impl FnMut(&Key) -> bool,
+        io: &mut Io,
+    ) -> Vec<LateVersion> {
+        let mut taken = Vec::new();
+        for (number, late) in core::mem::take(&mut self.waiting) {
+            if is_meant(&late.key) {
+                io.delete_meta(record_key(number));
+                self.bytes -= late.bytes();
                 taken.push(late);
             } else {
-                self.waiting.push_back(late);
+                self.waiting.push_back((number, late));
             }
         }
         taken
     }
+}
 
-    pub(super) fn hold_ack(&mut self, ack: Output, now: Time) {
-        self.acks.push_back((now + ACK_WAIT_MAX, ack));
+impl LateVersion {
+    fn bytes(&self) -> usize {
+        self.key.name().len() + self.delta.len()
     }
+}
 
-    /// Sends the acknowledgements with the open batch, once no version waits any more.
-    pub(super) fn release_acks(&mut self, io: &mut Io) {
-        let is_done = self.waiting.is_empty();
-        while let Some((_, ack)) = self.acks.pop_front_if(|it| is_done || it.0 <= io.now) {
-            io.journal.hold_until(io.journal.latest(), ack);
-        }
-    }
-
-    pub(super) fn remove(&mut self, is_meant: impl Fn(&Key) -> bool) {
-        self.waiting.retain(|it| !is_meant(&it.key));
-        self.bytes = self.waiting.iter().map(|it| it.bytes).sum();
-    }
+fn record_key(number: u64) -> Vec<u8> {
+    [meta::LATE_VERSION, &number.to_be_bytes()].concat()
 }
 
 /// Returns the relation of a state to the versions in a delta.
@@ -123,3 +145,6 @@ pub(super) fn order(state: &Object, delta: &Object) -> VersionOrder {
         false => VersionOrder::Earlier,
     }
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(late_versions, records::RECORD_VERSION, [LateVersion]);

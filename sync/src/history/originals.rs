@@ -9,7 +9,6 @@ use crate::history::state::{At, PastRecord};
 use crate::history::thinning::Stagger;
 use crate::io::Io;
 use crate::key::Key;
-use crate::output::Output;
 use crate::policy::Policies;
 
 /// Number of versions that one step examines. Each may read the latest states of its key.
@@ -20,21 +19,14 @@ impl History {
     pub(crate) fn note_arrival(&mut self, key: &Key, delta: &Object, object: &Object, io: &mut Io) {
         // A quota admits only the states that a write has superseded.
         if order(object, delta) == VersionOrder::Later && !io.ledger.covers(key) {
-            self.late_versions.add(key, delta, object);
-            self.late_versions.batch = io.journal.latest();
+            self.late_versions.add(key, delta, object, io);
             self.collect_history_soon(io);
         }
     }
 
-    /// The number of late versions that are only in memory.
-    pub(crate) fn unstored_versions(&self) -> usize {
-        self.late_versions.len()
-    }
-
-    /// Delays an acknowledgement until the late versions are stored. A crash would lose them, and the
-    /// sender would not repeat them.
-    pub(crate) fn acknowledge_when_stored(&mut self, ack: Output, io: &Io) {
-        self.late_versions.hold_ack(ack, io.now);
+    /// The batch that makes all late versions durable.
+    pub(crate) const fn batch_of_late_versions(&self) -> u64 {
+        self.late_versions.batch
     }
 
     /// Keeps the next late versions.
@@ -43,16 +35,20 @@ impl History {
             return;
         }
 
-        for late in self.late_versions.take(EXAMINED_AT_ONCE) {
+        for late in self.late_versions.take_next(EXAMINED_AT_ONCE, io) {
+            let Ok(delta) = Object::decode(&late.delta, &Limits::LOCAL) else {
+                continue;
+            };
+
             // An outbox repeats its deltas after a restart, also when their history has ended.
-            let written_ms = late.delta.hlc_max().map_or(0, Hlc::wall_ms);
+            let written_ms = delta.hlc_max().map_or(0, Hlc::wall_ms);
             let kept_for = policies.history(late.key.namespace());
             let is_wanted = policies.keeps_history(&late.key)
                 && !is_past(written_ms, kept_for, io.day_ms())
                 && !self.pending.contains(&late.key.position());
 
             if is_wanted
-                && let Some((at, past)) = self.place_of(&late, io)
+                && let Some((at, past)) = self.place_of(&late, &delta, io)
                 && io.check_room(2 * past.object.len()).is_ok()
             {
                 self.record_separately(&late.key, at, past, io);
@@ -63,7 +59,7 @@ impl History {
 
     /// Returns the state with a late version, dated between its neighbours in the history. Returns
     /// `None` if the history has this version, or if it is not among the latest.
-    fn place_of(&self, late: &LateVersion, io: &Io) -> Option<(At, PastRecord)> {
+    fn place_of(&self, late: &LateVersion, delta: &Object, io: &Io) -> Option<(At, PastRecord)> {
         let (mut state, mut until_ms) = (Object::new(), io.day_ms());
         let (mut successors, mut is_new) = (0, true);
         let look = |at: At, past: Option<PastRecord>| {
@@ -71,7 +67,7 @@ impl History {
             let Some(kept) = bytes.and_then(|it| Object::decode(&it, &Limits::LOCAL).ok()) else {
                 return true;
             };
-            match order(&kept, &late.delta) {
+            match order(&kept, delta) {
                 VersionOrder::Earlier => (state, until_ms) = (kept, at.until_ms + 1),
                 VersionOrder::Same => is_new = false,
                 VersionOrder::Later => {
@@ -86,7 +82,7 @@ impl History {
         is_new.then_some(())?;
 
         // The author has had the same state, so the histories of all replicas agree on its id.
-        state.join(&late.delta);
+        state.join(delta);
         let at = At {
             position: late.key.position(),
             until_ms,

@@ -69,7 +69,7 @@ impl History {
                 holdings,
             )?,
             HistoryOf::Purge { key } if io.journal.failure().is_none() => {
-                self.drop_unstored(|it| it == key);
+                self.drop_waiting(|it| it == key, io);
                 let logged = self.log.purge(key, io)?;
                 let purged = logged.removed + self.purge_separate(key, io)?;
                 if logged.is_partial {

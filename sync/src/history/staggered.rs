@@ -126,12 +126,12 @@ impl History {
         }
     }
 
-    /// Drops the states of erased keys that are only in memory.
-    pub(crate) fn drop_unstored(&mut self, is_erased: impl Fn(&Key) -> bool) {
+    /// Drops the states of erased keys that have yet to join the history.
+    pub(crate) fn drop_waiting(&mut self, is_erased: impl Fn(&Key) -> bool, io: &mut Io) {
         for position in self.pending.positions(|it| is_erased(&it.key)) {
             self.pending.take(&position);
         }
-        self.late_versions.remove(is_erased);
+        self.late_versions.take_if(is_erased, io);
     }
 
     /// Stores pending states, and returns the time of the last.

@@ -175,26 +175,32 @@ fn versions_that_arrive_after_their_successor_join_the_history_once_and_in_order
 }
 
 #[test]
-fn a_late_version_is_acknowledged_only_when_it_is_in_the_history() {
-    let mut here = TestNode::new(1, 1..=2);
-    let original = delta(&Object::new(), (2, 1), &file(0, 30_000));
-    let mut edited = original.clone();
-    edited.join(&delta(&original, (3, 1), &file(1, 30_000)));
-    here.connect(2);
+fn acknowledged_late_versions_survive_a_crash_unless_their_key_is_purged() {
+    for is_purged in [false, true] {
+        let (mut here, mut author) = (TestNode::new(1, 1..=2), Object::new());
+        let originals = Vec::from_iter((0..60).map(|number| {
+            let change = delta(&author, (2, number + 1), &file(number, 30_000));
+            author.join(&change);
+            item("a/x", &change)
+        }));
+        author.join(&delta(&author, (3, 1), &file(60, 30_000)));
 
-    let has_ack = |here: &mut TestNode| {
-        let sent = here.sent_to(2);
-        sent.iter().any(|it| matches!(it, Message::PushAck { .. }))
-    };
-    receive_push(id(2), 1, vec![item("a/x", &edited)], &mut here.node);
-    assert!(has_ack(&mut here));
-    receive_push(id(2), 2, vec![item("a/x", &original)], &mut here.node);
-    assert!(!has_ack(&mut here));
+        here.connect(2);
+        for (number, items) in [(1, vec![item("a/x", &author)]), (2, originals)] {
+            receive_push(id(2), number, items, &mut here.node);
+            let sent = here.sent_to(2);
+            assert!(sent.iter().any(|it| matches!(it, Message::PushAck { .. })));
+        }
+        if is_purged {
+            ask(&mut here, &HistoryOf::Purge { key: key("a/x") });
+            here.outputs();
+        }
 
-    let node = &mut here.node;
-    node.history.collect_history(&mut node.io, &node.policies);
-    assert!(has_ack(&mut here));
-    assert_eq!(kept(&mut here), [0]);
+        let mut here = here.crashed(1, 1..=2);
+        (0..6).for_each(|_| collect(&mut here));
+        assert_eq!(kept(&mut here).first().copied(), (!is_purged).then_some(59));
+        assert!(here.crashed(1, 1..=2).node.history.late_versions.is_empty());
+    }
 }
 
 #[test]

@@ -106,7 +106,8 @@ impl Replication {
         if walk.segment < u64::MAX {
             let node = &mut self.node;
             let is_erased = |key: &Key, _| node.policies.is_erased(key);
-            node.history.drop_unstored(|key| is_erased(key, 0));
+            node.history
+                .drop_waiting(|key| is_erased(key, 0), &mut node.io);
             let log = &mut node.history.log;
             if log
                 .sweep(&mut walk.segment, &is_erased, None, &mut node.io)?
