@@ -3,16 +3,19 @@
 //! A limited member carries the writes of its neighbours, so a replica cannot tell its forged
 //! versions from true ones. The store that owns the dots can. It writes such a key under an *alias*:
 //! a replica id for this key alone, with the counters of the store.
+//!
+//! The *free* dot is the next one that the store draws. It and all later ones are *future* dots.
 
 use meshwork_crdt::internals::{Fork, live_dots, repair_before_join, replica_ids};
 use meshwork_crdt::{CausalContext, Dot, Object, Receipt};
 
 use crate::key::Key;
 
-/// Whether an object names `free` or a later dot of its replica: as seen, as removed, or in a receipt.
+/// Whether an object names `free` or a later dot of the same replica id, as seen or as removed.
 #[must_use]
-pub fn names_dot(object: &Object, free: Dot) -> bool {
-    // The receipt for a removed sum of a counter is stored as dots of a derived id.
+pub fn names_future_dot(object: &Object, free: Dot) -> bool {
+    // The removal of a counter leaves a receipt for the last addition of each writer. A receipt is a
+    // dot of a derived id that encodes the dot of this addition, so it can name a future dot, too.
     let receipts = replica_ids::of_receipts(free.replica);
     let last_named = |dots: &CausalContext| {
         let last_receipt = Dot::new(receipts, dots.max_of(receipts));
@@ -27,15 +30,17 @@ pub fn names_dot(object: &Object, free: Dot) -> bool {
 /// cheap, and spares most deltas the search for the alias.
 pub(crate) fn may_name_own_dots(delta: &Object, free: Dot) -> bool {
     let mut writers = delta.version().replicas().chain(delta.removed().replicas());
-    names_dot(delta, free) || writers.any(replica_ids::is_alias)
+    names_future_dot(delta, free) || writers.any(replica_ids::is_alias)
 }
 
-/// Returns the `free` dot of a store under the first of its ids for which an object names no future
-/// dot.
+/// Returns the next dot with which this store can write a key.
+///
+/// It tries the store's own id and then its aliases in order, and takes the first id of which the
+/// object names no future dot.
 pub(crate) fn unforged_dot(key: &Key, object: &Object, free: Dot) -> Dot {
     let mut dot = free;
     let mut number = 0;
-    while names_dot(object, dot) {
+    while names_future_dot(object, dot) {
         number += 1;
         dot.replica = replica_ids::alias(free.replica, number, key.namespace(), key.name());
     }
@@ -56,12 +61,15 @@ pub(crate) fn lost_in_join(state: &Object, other: &Object) -> CausalContext {
     dots
 }
 
-/// Whether an object with the dots of a delta has its values, and none that the delta removes.
+/// Whether an object reflects a delta that its version already covers. A forged version covers the dots
+/// without their effect, so the delta is no harmless repetition then.
 #[must_use]
 pub fn shows_effect(object: &Object, delta: &Object) -> bool {
-    lost_in_join(delta, object).is_empty()
-        && lost_in_join(object, delta).is_empty()
-        && repair_before_join(object, delta).is_none()
+    let has_added_values = lost_in_join(delta, object).is_empty();
+    let lacks_removed_values = lost_in_join(object, delta).is_empty();
+    let has_equal_values = || repair_before_join(object, delta).is_none();
+
+    has_added_values && lacks_removed_values && has_equal_values()
 }
 
 /// Returns the writes of this store that a forged delta deletes, under a new id.
@@ -71,20 +79,20 @@ pub(crate) fn rescue_own_writes(
     delta: &Object,
     free: Dot,
 ) -> Option<Object> {
-    // Later states repeat a forged version, and their deletions are true. Only a forgery of the id
-    // that the store still uses for the key therefore counts.
-    let free = unforged_dot(key, object, free);
-    if !names_dot(delta, free) {
+    // The object may contain a forged version already, which honest deltas then repeat. Only a future
+    // dot of the id that the store uses for the key at present is a new forgery.
+    let next = unforged_dot(key, object, free);
+    if !names_future_dot(delta, next) {
         return None;
     }
 
     // Other writers rescue their own writes.
     let mut drawn = CausalContext::new();
-    drawn.insert_run(free.replica, 1..=free.counter);
+    drawn.insert_run(next.replica, 1..=next.counter);
     let lost = lost_in_join(object, delta).common(&drawn);
     let (_, first_run) = lost.runs().next()?;
 
-    // The part of the object that a reader of all other dots lacks has exactly the lost writes.
+    // `delta_since` omits the given dots, so only the lost writes remain.
     let mut others = object.version().clone();
     others.subtract(&lost);
     let lost_writes = object.delta_since(&others)?;
@@ -92,8 +100,8 @@ pub(crate) fn rescue_own_writes(
     // A fork gives all dots of a writer after a point another replica id. The forged version does not
     // name that id, so the moved writes survive the join.
     let fork = Fork {
-        after: Dot::new(free.replica, first_run.start() - 1),
-        to: replica_ids::of_rescue(free.replica, &object.digest(), &delta.digest()),
+        after: Dot::new(next.replica, first_run.start() - 1),
+        to: replica_ids::of_rescue(next.replica, &object.digest(), &delta.digest()),
     };
     let (moved, _) = fork.apply(&lost_writes, &[])?;
     Some(moved)

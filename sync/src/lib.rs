@@ -157,7 +157,7 @@ pub mod internals {
     pub use crate::delivery::status::SecondCopy;
     pub use crate::entry_id::entry_origin;
     pub use crate::file_seal::{FILE_VERSION, file_body, sealed_file};
-    pub use crate::forgery::{names_dot, shows_effect};
+    pub use crate::forgery::{names_future_dot, shows_effect};
     pub use crate::planted::{HouseholdBug, NeighbourBug};
     pub use crate::policy::handovers::{RefuseHandover, hand_over, project_owners};
     pub use crate::policy::mesh_keys::{

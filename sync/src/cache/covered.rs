@@ -34,7 +34,7 @@ pub(crate) fn keep_covered(position: &Position, node: &mut LocalNode) {
             .entry(position, &node.io)
             .map(|it| it.key.clone())
     {
-        node.keep_whole(&key);
+        node.keep_in_history(&key);
     }
 }
 

@@ -19,7 +19,7 @@ use crate::key::Key;
 use crate::local_node::LocalNode;
 use crate::merge::FailedMerge;
 use crate::merge::arrival::{Arrival, DeltaOrigin};
-use crate::merge::collected::{deletion_of, without_deleted};
+use crate::merge::collected::{tombstone_version, without_deleted};
 use crate::merge::verdict::{KeyState, judge};
 use crate::storage::expiries;
 use crate::storage::names;
@@ -388,9 +388,10 @@ impl Cache {
         }
         if let Some(copy) = self.copies.read(node.io.store(), &position) {
             let object = copy.object();
-            if let Some(left) =
-                without_deleted(&object, &deletion_of(key, &object, deleted, &node.policies))
-            {
+            if let Some(left) = without_deleted(
+                &object,
+                &tombstone_version(key, &object, deleted, &node.policies),
+            ) {
                 self.change_resting(key, copy.written, &left, None, node);
             }
             return;
@@ -400,7 +401,7 @@ impl Cache {
             .entry(&position, &node.io)
             .map(|entry| entry.object.clone());
         if let Some(copy) = copy.filter(|copy| without_deleted(copy, deleted).is_some()) {
-            let deletion = Object::deleted(deletion_of(key, &copy, deleted, &node.policies));
+            let deletion = Object::deleted(tombstone_version(key, &copy, deleted, &node.policies));
             drop(node.merge(Arrival::new(key, &deletion, DeltaOrigin::Correction)));
         }
     }

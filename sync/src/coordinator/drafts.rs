@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use meshwork_crdt::internals::begin_after_expiry;
-use meshwork_crdt::{ApplyOp, Dot, Draft, EditSequence, Merges, Object, Stamp};
+use meshwork_crdt::{ApplyOp, Dot, Draft, EditSequence, Merges, Object, ReplicaId, Stamp};
 
 use crate::coordinator::admission::check_schema_and_quota;
 use crate::coordinator::write_checks::check_drafted;
 use crate::entry_id::changes_entry;
-use crate::forgery::{names_dot, unforged_dot};
+use crate::forgery::{names_future_dot, unforged_dot};
 use crate::local_node::{CopyQuality, LocalNode};
 use crate::merge::FailedMerge;
 use crate::output::Output;
@@ -21,8 +21,9 @@ use crate::request::{KeyChange, Level, WriteError};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct KeyKnowledge {
     pub(super) quality: CopyQuality,
-    /// Whether this node has a state of the key, however old, or knows that there is none.
-    pub(super) is_known: bool,
+    /// Whether the write is a client's function that reads the value, and this node has a state of the
+    /// key, however old, or knows that there is none.
+    pub(super) reads_known_state: bool,
 }
 
 /// A write that has passed all checks.
@@ -55,7 +56,7 @@ pub(super) fn draft_write(
     merges: &Merges,
     node: &mut LocalNode,
 ) -> Result<Option<DraftedWrite>, WriteError> {
-    let KeyChange { key, work, .. } = write;
+    let work = &write.work;
     let base = load_base(write, node)?;
     let first = first_stamp(write, &base, knowledge.quality, node);
     let expires_ms = deadline_ms(write, &base.object, node)?;
@@ -66,23 +67,48 @@ pub(super) fn draft_write(
         begin_after_expiry(&mut draft)?;
     }
 
-    let done = work.carry_out(&mut draft);
-    let is_elsewhere = may_be_elsewhere(write, &done, &draft, knowledge);
-    let dot = Dot::new(first.dot.replica, draft.next_dot().counter - 1);
-    if let Some(expires_ms) = expires_ms.filter(|_| draft.operations() > 0) {
+    let outcome = work.carry_out(&mut draft);
+    let is_elsewhere = may_be_elsewhere(&outcome, &draft, knowledge);
+
+    // The deadline takes a further dot, but the client receives that of its own last operation.
+    let operation_dot = Dot::new(first.dot.replica, draft.next_dot().counter - 1);
+    let has_operations = draft.operations() > 0;
+    if has_operations && let Some(expires_ms) = expires_ms {
         draft.expire(expires_ms)?;
     }
 
-    // A function may have seen its dots, so even a failed write uses them up.
+    // A client's function may have seen its dots, so the store draws them before any error is returned.
     let last_dot = node.storage.draw_until(draft.next_dot());
     if is_elsewhere {
         return Err(WriteError::NotHere);
     }
-    done?;
-    if draft.operations() == 0 {
+    outcome?;
+    if !has_operations {
         return Ok(None);
     }
-    if changes_entry(key, &base.object, &draft) && !work.is_decision() {
+
+    let delta = checked_delta(write, author, &base, draft, node)?;
+    if expires_ms.is_none() && drops_deadline_unasked(write, &base.object, node) {
+        node.io.output(Output::LifetimeEnded { dot: operation_dot });
+    }
+    Ok(Some(DraftedWrite {
+        object: base.object,
+        delta,
+        dot: operation_dot,
+        last_dot,
+        expires_ms,
+    }))
+}
+
+/// Returns the delta of a draft, unless it changes an entry of a log, or violates a limit or a schema.
+fn checked_delta(
+    write: &KeyChange,
+    author: &Author,
+    base: &WriteBase,
+    draft: Draft<'_>,
+    node: &mut LocalNode,
+) -> Result<Object, WriteError> {
+    if changes_entry(&write.key, &base.object, &draft) && !write.work.is_decision() {
         return Err(WriteError::WrittenOnce);
     }
 
@@ -96,18 +122,8 @@ pub(super) fn draft_write(
         new_bytes,
         node,
     )?;
-    check_schema_and_quota(author, key, [&base.object, &delta], &mut node.io)?;
-
-    if expires_ms.is_none() && ends_lifetime(write, &base.object, node) {
-        node.io.output(Output::LifetimeEnded { dot });
-    }
-    Ok(Some(DraftedWrite {
-        object: base.object,
-        delta,
-        dot,
-        last_dot,
-        expires_ms,
-    }))
+    check_schema_and_quota(author, &write.key, [&base.object, &delta], &mut node.io)?;
+    Ok(delta)
 }
 
 fn load_base(write: &KeyChange, node: &mut LocalNode) -> Result<WriteBase, FailedMerge> {
@@ -129,20 +145,19 @@ fn first_stamp(
     quality: CopyQuality,
     node: &mut LocalNode,
 ) -> Stamp {
-    let mut dot = node.storage.free_dot();
-    let mut last_written = base.last_written;
+    let free = node.storage.free_dot();
 
     // A forged version would delete a write under the store's own id, so the write takes an alias.
-    if names_dot(&base.object, dot) && node.policies.may_be_forged(&write.key) {
-        dot = unforged_dot(&write.key, &base.object, dot);
+    let is_forged = names_future_dot(&base.object, free) && node.policies.may_be_forged(&write.key);
+    let (dot, last_written) = if is_forged {
+        let dot = unforged_dot(&write.key, &base.object, free);
+        (dot, last_write_under_alias(dot.replica, base, quality))
+    } else {
+        (free, base.last_written)
+    };
 
-        // An outdated object may lack writes of the alias, which this delta must not cover.
-        let last_of_alias = base.object.version().max_of(dot.replica);
-        let has_all = last_written.is_some() && quality == CopyQuality::Current;
-        last_written = (has_all && last_of_alias > 0).then_some(last_of_alias);
-    }
-
-    // The delta covers the own dots since the last write, which keeps the version in one run.
+    // All keys share the store's counter. The delta also names the dots since the last write to this
+    // key, so that the version has no gaps, and stays short.
     Stamp {
         dot,
         claim_after: last_written.map(|it| node.storage.claim_after(it)),
@@ -150,23 +165,32 @@ fn first_stamp(
     }
 }
 
+/// Returns the counter of this store's last write to the key under an alias, if it is certain.
+///
+/// An outdated object may lack later writes of the alias. A delta that named their dots would delete
+/// them.
+fn last_write_under_alias(alias: ReplicaId, base: &WriteBase, quality: CopyQuality) -> Option<u64> {
+    let has_all_own_writes = base.last_written.is_some() && quality == CopyQuality::Current;
+    let last = base.object.version().max_of(alias);
+
+    (has_all_own_writes && last > 0).then_some(last)
+}
+
 /// Whether a write may have failed, or changed nothing, only because this node lacks a part of the key.
 fn may_be_elsewhere(
-    write: &KeyChange,
-    done: &Result<(), ApplyOp>,
+    outcome: &Result<(), ApplyOp>,
     draft: &Draft<'_>,
     knowledge: KeyKnowledge,
 ) -> bool {
     // A function that has read a value and changed nothing has succeeded, even if the value is old.
-    let has_only_read =
-        write.work.looks() && knowledge.is_known && done.is_ok() && draft.operations() == 0;
+    let has_only_read = knowledge.reads_known_state && outcome.is_ok() && draft.operations() == 0;
 
-    knowledge.quality < CopyQuality::Current && finds_nothing(done, draft) && !has_only_read
+    knowledge.quality < CopyQuality::Current && finds_nothing(outcome, draft) && !has_only_read
 }
 
 /// Whether an operation has not found the value, the element or the record that it changes.
-fn finds_nothing(done: &Result<(), ApplyOp>, draft: &Draft<'_>) -> bool {
-    match done {
+fn finds_nothing(outcome: &Result<(), ApplyOp>, draft: &Draft<'_>) -> bool {
+    match outcome {
         Ok(()) => !draft.has_effect(),
         Err(ApplyOp::Sequence(EditSequence::NoElement(_))) => true,
         // The amount that a replica may take from a bounded counter is a part of the counter's state.
@@ -196,7 +220,9 @@ fn deadline_ms(
         return Err(WriteError::NoClock);
     }
 
-    match node.io.at_most_ms() {
+    // The lifetime starts at an upper bound of the present time, so a slow clock does not shorten it.
+    let latest_now_ms = node.io.at_most_ms();
+    match latest_now_ms {
         Some(now_ms) => Ok(Some(now_ms.saturating_add(lifetime.ms()))),
         // The caller has said nothing about a deadline, so the lack of a clock does not stop its write.
         None if write.expires == Expires::AsItsNamespace => Ok(None),
@@ -218,18 +244,19 @@ fn new_lifetime(write: &KeyChange, node: &LocalNode) -> Option<Lifetime> {
     }
 }
 
-/// Whether a write without a deadline removes that of its key, although its caller has not asked for
-/// this.
-fn ends_lifetime(write: &KeyChange, object: &Object, node: &LocalNode) -> bool {
+/// Whether a write that sets no deadline makes an expiring key permanent, although the caller has not
+/// chosen `Expires::Never`. The node then warns.
+fn drops_deadline_unasked(write: &KeyChange, object: &Object, node: &LocalNode) -> bool {
     let has_lifetime = object.expires_ms().is_some() && object.has_value();
     if !has_lifetime || write.work.is_deletion() {
         return false;
     }
 
-    // An expired key has no deadline left that `KEEP` could keep.
     if node.io.is_expired(object) {
+        // The caller wanted to keep the deadline, but an expired key has none left.
         write.expires == Expires::KEEP
     } else {
+        // The caller has said nothing, and the namespace has no lifetime that replaces the deadline.
         write.expires == Expires::AsItsNamespace
     }
 }

@@ -27,7 +27,7 @@ struct TakenItem {
 
 /// The contents of the acknowledgement of a push.
 #[derive(Debug, Default)]
-struct PushReceipt {
+struct PushAnswer {
     /// The batch that makes all taken items durable.
     batch: u64,
     /// The refusals by the numbers of their items. With [`TAKEN`] in the number, the item was merged,
@@ -38,38 +38,43 @@ struct PushReceipt {
     has_refusal: bool,
 }
 
+/// The remark on a merged item that asks its sender to examine the key for a forged version.
+const EXAMINE_VERSION: Refusal = Refusal::NotAllowed;
+
 /// Merges the items that a peer has pushed, and acknowledges them once they are durable.
 pub(crate) fn receive_push(from: NodeId, id: u64, items: Vec<Item>, node: &mut LocalNode) {
-    let mut receipt = PushReceipt::default();
+    let mut answer = PushAnswer::default();
     for (at, item) in (0..).zip(&items) {
         match receive_item(from, item, node) {
-            Ok(taken) => receipt.add_taken(at, &taken, from, node),
-            Err(refusal) => receipt.add_refused(at, item, refusal, from, node),
+            Ok(taken) => answer.add_taken(at, &taken, from, node),
+            Err(refusal) => answer.add_refused(at, item, refusal, from, node),
         }
     }
-    node.io.tell_refusals(from, Refuser::Us, receipt.logged);
+    node.io.tell_refusals(from, Refuser::Us, answer.logged);
 
     // A distant sender may have asked this node to relay the push. The other replicas would check only
     // the rights of this node, so a push with a refused item is not relayed.
-    let relayed = if receipt.has_refusal { &[] } else { &items[..] };
+    let relayed = if answer.has_refusal { &[] } else { &items[..] };
     node.delivery
         .forward((from, id), relayed, &mut node.io, &node.holdings);
 
-    // A version of a file that arrives after its successor changes only the history.
-    let mut batch = receipt.batch.max(node.history.batch_of_late_versions());
+    // A version of a file that arrives after its successor changes only the history, so the
+    // acknowledgement waits for the batch of the history, too.
+    let mut batch = answer.batch.max(node.history.batch_of_late_versions());
 
     // Planted bug: the sender deletes its delta, although a crash of this node can undo the merge.
     if planted(Bug::AckBeforeDurable) {
         batch = 0;
     }
 
-    let refused = receipt.remarks;
+    let refused = answer.remarks;
     let message = Message::PushAck { id, refused };
     let ack = Output::Send { to: from, message };
     node.io.journal.hold_until(batch, ack);
 }
 
-impl PushReceipt {
+impl PushAnswer {
+    /// Notes a merged item, with the remarks that its sender needs.
     fn add_taken(&mut self, at: u32, taken: &TakenItem, from: NodeId, node: &mut LocalNode) {
         self.batch = self.batch.max(taken.batch);
         node.io.counts.items_received += 1;
@@ -80,9 +85,10 @@ impl PushReceipt {
             self.logged.push(Refusal::ClockAhead);
         }
 
-        // On the wire, this remark asks the sender to examine the version of the key.
-        if taken.was_deleted_in_advance && node.io.peers.speaks(from, Terms::V6) {
-            self.remarks.push((at | TAKEN, Refusal::NotAllowed));
+        // An older sender would take this remark for a lack of rights.
+        let understands_remark = node.io.peers.speaks(from, Terms::V6);
+        if taken.was_deleted_in_advance && understands_remark {
+            self.remarks.push((at | TAKEN, EXAMINE_VERSION));
         }
         if taken.had_collected_writes {
             self.remarks.push((at | TAKEN, Refusal::Deleted));
@@ -112,7 +118,9 @@ impl PushReceipt {
 /// Checks and merges one item.
 fn receive_item(from: NodeId, item: &Item, node: &mut LocalNode) -> Result<TakenItem, Refusal> {
     let delta = admit_item(from, item, node)?;
-    let is_ahead = node.io.refuses_timestamps(&delta);
+
+    // The clock follows the timestamps unless they are too far ahead. The item is merged in both cases.
+    let is_ahead = node.io.observe_timestamps(&delta);
 
     let arrival = Arrival::new(&item.key, &delta, DeltaOrigin::Push(from));
     let Some(accepted) = node.judge(arrival) else {
@@ -176,7 +184,8 @@ fn admit_item(from: NodeId, item: &Item, node: &mut LocalNode) -> Result<Object,
     Ok(delta)
 }
 
-/// Refuses an item that would grow an object beyond all limits.
+/// Refuses an item that would grow an object beyond [`MERGED_FACTOR`] times the size limit. This margin
+/// leaves room for concurrent writes, which each passed the limit on their own node.
 fn check_growth(item: &Item, delta: &Object, node: &mut LocalNode) -> Result<(), Refusal> {
     let entry = node.storage.entry(&item.key.position(), &node.io);
     let stored_bytes = entry.map_or(0, |it| it.encoded_bytes());

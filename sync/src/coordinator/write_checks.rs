@@ -51,8 +51,11 @@ fn check_key(write: &KeyChange, node: &LocalNode) -> Result<(), WriteError> {
     allowed.map_err(|may| WriteError::NotAllowed { may })?;
     check_not_erased(write, node)?;
 
+    // The mesh reserves `meshwork.*` for itself. Nodes write a few of these namespaces as ordinary keys.
+    let is_system_namespace = is_own(namespace);
+    let is_reserved = is_system_namespace && !is_kept_by_nodes(namespace);
+
     // Keys that an earlier release has accepted in a reserved namespace may still be deleted.
-    let is_reserved = is_own(namespace) && !is_kept_by_nodes(namespace);
     if is_reserved && !write.work.is_deletion() {
         let namespace = namespace.to_owned();
         return Err(WriteError::Reserved { namespace });
@@ -64,11 +67,12 @@ fn check_key(write: &KeyChange, node: &LocalNode) -> Result<(), WriteError> {
 fn check_not_erased(write: &KeyChange, node: &LocalNode) -> Result<(), WriteError> {
     let KeyChange { key, work, .. } = write;
     let erasures = node.policies.erasures();
-    let Some(path) = erasures.covering(key.namespace(), key.name(), ErasureState::Reopening) else {
+    let at_least = ErasureState::Reopening;
+    let Some(path) = erasures.covering(key.namespace(), key.name(), at_least) else {
         return Ok(());
     };
 
-    // A decided claim is never erased.
+    // A deletion adds no value, and a decided claim is never erased.
     let deletes = work.is_deletion() || matches!(work, Work::Merge(delta) if !delta.has_value());
     if deletes || work.is_decision() {
         return Ok(());

@@ -66,7 +66,8 @@ impl Coordinator {
             return self.fetch_before(id, write, timeout, node, cache);
         }
 
-        // A mirror that needs no fetch has all that the replicas could send.
+        // A node that reaches a replica and needs no fetch is a replica itself, or a complete mirror.
+        // The call has no effect on a replica.
         if reaches_replica {
             cache.mark_copy_complete(&position, node);
         }
@@ -116,16 +117,21 @@ impl Coordinator {
 
         // An unreadable object is fetched whole.
         let shown = cache.shown(&position, node);
-        let have = shown.map_or_else(|_| CausalContext::new(), |it| it.0.version().clone());
+        let have = match shown {
+            Ok((object, _batch)) => object.version().clone(),
+            Err(_unreadable) => CausalContext::new(),
+        };
 
         let purpose = ReadPurpose::BeforeWrite {
             id,
             deadline: node.io.now + write.timeout,
             write: Box::new(write),
         };
-        let mut fetch = PendingRead::new(key, have, purpose, 1);
 
-        // A complete replica counts as the first answer of its own quorum.
+        // One answer from a current replica is enough. Without such a replica, a majority has to answer,
+        // and a complete replica counts as the first answer itself.
+        let current_answers = 1;
+        let mut fetch = PendingRead::new(key, have, purpose, current_answers);
         fetch.quorum = Level::Quorum.needed(node.holdings.replicas(&position).len());
         fetch.answered = usize::from(node.holdings.is_whole(position.partition()));
         self.ask(fetch, timeout, node);
@@ -144,7 +150,8 @@ impl Coordinator {
             return self.refuse_write(id, write, full.into(), node);
         }
 
-        // The answers join the cached copy. A failure of the store recurs in `apply`, which reports it.
+        // A cached copy becomes the stored object first, so that the answers are joined with it. A
+        // failure of the store recurs in `apply`, which reports it.
         let position = write.key.position();
         drop(cache.wake_copy(&position, node));
         if !found.version().is_empty() {
@@ -156,6 +163,7 @@ impl Coordinator {
                 cache.mark_copy_complete(&position, node);
                 CopyQuality::Current
             }
+            // The answers lack writes that the client has seen.
             FetchOutcome::Stale => CopyQuality::Incomplete,
             FetchOutcome::Partial | FetchOutcome::Unanswered => node.quality(position.partition()),
         };
@@ -179,7 +187,7 @@ impl Coordinator {
     /// Merges a write on this node, and queues it for the other replicas.
     ///
     /// Fails with [`WriteError::NotHere`] if the write finds nothing to change, although other nodes
-    /// may have its subject.
+    /// may have the value or the element that it changes.
     pub(super) fn apply(
         &mut self,
         write: &KeyChange,
@@ -189,7 +197,9 @@ impl Coordinator {
         cache: &mut Cache,
     ) -> Result<AppliedWrite, WriteError> {
         let position = write.key.position();
-        let is_known = write.work.looks() && cache.is_here(&position, node);
+
+        // A client's function can trust an old state of the key, but not the lack of any state.
+        let reads_known_state = write.work.reads_value() && cache.is_here(&position, node);
 
         // The write builds on the cached copy of its key, if there is one.
         cache.wake_copy(&position, node)?;
@@ -198,7 +208,10 @@ impl Coordinator {
             return submit(&write.key, delta, author, node, cache);
         }
 
-        let knowledge = KeyKnowledge { quality, is_known };
+        let knowledge = KeyKnowledge {
+            quality,
+            reads_known_state,
+        };
         match draft_write(write, author, knowledge, &self.merges, node)? {
             Some(drafted) => commit(write, drafted, node, cache),
             None => Ok(AppliedWrite::without_effect(node)),
@@ -243,17 +256,24 @@ impl AppliedWrite {
 /// Whether a write has to see the state of the replicas first, so that it replaces their values.
 fn needs_fetch(write: &KeyChange, quality: CopyQuality, node: &LocalNode, cache: &Cache) -> bool {
     if node.holdings.is_replica(write.key.position().partition()) {
-        let reads_key = write.work.looks() || write.expires == Expires::KEEP;
-        let may_read_old_state = reads_key && quality < CopyQuality::Current;
-
-        // A replica that has refused writes for lack of room would delete only a part of the key.
-        let may_delete_too_little = write.work.is_deletion() && node.io.lags();
-        return may_read_old_state || may_delete_too_little;
+        return replica_needs_fetch(write, quality, node);
     }
 
-    // A mirror at a site does not let its neighbours wait for the uplink.
-    let writes_for_site = write.level <= Level::Any && cache.writes_alone(&write.key, node);
-    !writes_for_site && !is_put_on_current_mirror(write, node, cache)
+    // A mirror with neighbours skips the fetch if the replicas are distant or silent, so that the
+    // neighbours receive the write at once.
+    let serves_neighbours = write.level <= Level::Any && cache.writes_alone(&write.key, node);
+    !serves_neighbours && !is_put_on_current_mirror(write, node, cache)
+}
+
+/// Whether a replica has to fetch. It receives all writes anyway, so it fetches only if it may have
+/// missed some that this write depends on.
+fn replica_needs_fetch(write: &KeyChange, quality: CopyQuality, node: &LocalNode) -> bool {
+    let reads_key = write.work.reads_value() || write.expires == Expires::KEEP;
+    let may_read_old_state = reads_key && quality < CopyQuality::Current;
+
+    // A replica that has refused writes for lack of room would delete only a part of the key.
+    let may_delete_too_little = write.work.is_deletion() && node.io.lags();
+    may_read_old_state || may_delete_too_little
 }
 
 /// Whether a put may trust this node's mirror, which saves a round trip to distant replicas. Like a
@@ -305,17 +325,21 @@ fn commit(
 
     // With a second reference, the join would have to clone the object.
     drop(object);
-    let last_dot = last_dot.counter;
-    let origin = DeltaOrigin::Write { last_dot };
+    let last_counter = last_dot.counter;
+    let origin = DeltaOrigin::Write {
+        last_dot: last_counter,
+    };
     node.merge(Arrival::new(&write.key, &delta, origin))?;
 
     // The write counts as seen, so that it cannot return after its deletion.
     let partition = position.partition();
     node.storage
-        .note_own(partition, last_dot, &mut node.io, &mut node.holdings);
+        .note_own(partition, last_counter, &mut node.io, &mut node.holdings);
 
     let queued = queue_write(&write.key, &delta, node, cache);
-    if let Some((old_deadline_ms, seq)) = old_deadline_ms.zip(queued) {
+
+    // The renewal stays pending until the replicas acknowledge this delta of the outbox.
+    if let (Some(old_deadline_ms), Some(seq)) = (old_deadline_ms, queued) {
         node.renewals
             .begin(position, seq, old_deadline_ms, expires_ms, &mut node.io);
     }

@@ -591,7 +591,7 @@ impl Delivery {
         let position = self.outbox.position_of(seq);
         let entry = position.and_then(|position| storage.entry(&position, io));
         let object = entry.map(|entry| Arc::clone(&entry.object));
-        object.is_some_and(|object| !io.refuses_timestamps(&object))
+        object.is_some_and(|object| !io.observe_timestamps(&object))
     }
 }
 

@@ -102,11 +102,11 @@ impl Io {
     /// Lets this node's clock follow the timestamps in `object`, unless they are further ahead than
     /// clocks may differ.
     pub(crate) fn follow_timestamps(&mut self, object: &Object) {
-        let _refused: bool = self.refuses_timestamps(object);
+        let _refused: bool = self.observe_timestamps(object);
     }
 
     /// Like [`Self::follow_timestamps`], but returns whether the timestamps were too far ahead.
-    pub(crate) fn refuses_timestamps(&mut self, object: &Object) -> bool {
+    pub(crate) fn observe_timestamps(&mut self, object: &Object) -> bool {
         let stamp = object.hlc_max();
         stamp.is_some_and(|stamp| self.clock.observe(stamp, self.wall_ms).is_err())
     }

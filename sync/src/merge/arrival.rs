@@ -46,8 +46,8 @@ impl<'a> Arrival<'a> {
 impl DeltaOrigin {
     /// Whether the delta may contain writes that were deleted since.
     ///
-    /// The other origins repeat writes of this node's own state. These would look deleted while they
-    /// are on their way back among the objects.
+    /// A `Write` has only new dots. A `Wakeup` or a `Correction` repeats writes of this node, which
+    /// would look deleted while the stored object lacks them.
     pub(super) const fn may_be_outdated(self) -> bool {
         !matches!(
             self,
@@ -78,9 +78,11 @@ impl DeltaOrigin {
         }
     }
 
-    /// Whether the delta may be concurrent with the object. A delta with an own dot counts as the
-    /// successor of the object.
-    pub(crate) const fn is_concurrent(self) -> bool {
+    /// Whether the delta may have been written without knowledge of the stored object.
+    ///
+    /// This holds for every origin except a `Write`, and the `Wakeup` of a copy that this store has
+    /// written. Those two have an own dot, and count as successors of the object.
+    pub(crate) const fn may_be_concurrent(self) -> bool {
         self.own_dot().is_none()
     }
 }

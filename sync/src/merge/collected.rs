@@ -28,33 +28,39 @@ pub(crate) fn collected_writes(
         return None;
     }
 
-    // Until a partition has lost a tombstone, its objects show all deletions.
-    let of_members = node.storage.forgotten(partition)?;
+    // This is `None` until the partition has lost a tombstone, because its objects show all deletions
+    // until then.
+    let seen_of_members = node.storage.forgotten(partition)?;
 
     // The seen writes of leaves are on disk, and are read only for the writers of the delta.
     let with_leaves = node.policies.has_leaves(key.namespace()).then(|| {
         let (dots, _) = delta.remains();
         node.storage.forgotten_among(partition, &dots, &node.io)
     });
-    let seen = with_leaves.as_ref().unwrap_or(of_members);
+    let seen = with_leaves.as_ref().unwrap_or(seen_of_members);
 
     // The seen writes can be long, so they are not cloned for a new write.
     if delta.has_value() && seen.is_disjoint(delta.version()) {
         return None;
     }
 
-    // A damaged record may have contained any of the seen writes.
+    // A damaged record may have contained any seen write, so no write counts as collected.
     let mut collected = seen.clone();
-    if let Some(entry) = node.storage.load(&position, &node.io).ok()? {
-        collected.subtract(entry.object.version());
+    let Ok(stored) = node.storage.load(&position, &node.io) else {
+        return None;
+    };
+
+    if let Some(stored) = stored {
+        collected.subtract(stored.object.version());
     }
     Some(collected)
 }
 
 /// Returns the version of a tombstone that removes the `deleted` writes from an outdated object.
 ///
-/// States with equal versions must be equal, so this version needs more dots than the removed values.
-pub(crate) fn deletion_of(
+/// States with equal versions must be equal. The tombstone therefore needs a dot that the outdated
+/// object lacks, or both states would have the same version.
+pub(crate) fn tombstone_version(
     key: &Key,
     object: &Object,
     deleted: &CausalContext,
@@ -70,20 +76,22 @@ pub(crate) fn deletion_of(
     with_removals(object.version().common(deleted))
 }
 
-/// Returns an object without its deleted writes, or `None` if it contains none of them.
-pub(crate) fn without_deleted(object: &Object, deleted: &CausalContext) -> Option<Object> {
-    let gone = object.version().common(deleted);
-    if gone.is_empty() || !object.has_value() {
+/// Returns an object without the values that a `deletion` removes, or `None` if it removes none. The
+/// `deletion` is the [version of a tombstone](tombstone_version).
+pub(crate) fn without_deleted(object: &Object, deletion: &CausalContext) -> Option<Object> {
+    let shared_dots = object.version().common(deletion);
+    if shared_dots.is_empty() || !object.has_value() {
         return None;
     }
 
-    let mut left = object.clone();
-    left.join(&Object::deleted(gone));
-    if left == *object {
+    // This join adds no dot to the version, so it changes the object only if it removes a value.
+    let mut remaining = object.clone();
+    remaining.join(&Object::deleted(shared_dots));
+    if remaining == *object {
         return None;
     }
 
     // States with equal versions must be equal, so the result needs the further dots of the deletion.
-    left.join(&Object::deleted(deleted.clone()));
-    Some(left)
+    remaining.join(&Object::deleted(deletion.clone()));
+    Some(remaining)
 }

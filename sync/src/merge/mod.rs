@@ -71,7 +71,7 @@ impl LocalNode {
         &mut self,
         accepted: &Accepted<'_>,
     ) -> Result<Applied, FailedMerge> {
-        let delta = self.with_rescued_writes(accepted);
+        let delta = self.carry_out_rescue(accepted);
         let arrival = Arrival::new(accepted.key, &delta, accepted.origin);
 
         let reactions = Reactions::before_join(arrival, self);

@@ -14,11 +14,9 @@ use crate::output::Output;
 const NAMED_MAX: usize = 100;
 
 impl LocalNode {
-    /// Returns the delta to join, which includes the rescued writes if there are any.
-    pub(super) fn with_rescued_writes<'a>(
-        &mut self,
-        accepted: &'a Accepted<'_>,
-    ) -> Cow<'a, Object> {
+    /// Reports the rescue of a verdict, and queues its writes for the other replicas. Returns the delta
+    /// to join, which includes these writes.
+    pub(super) fn carry_out_rescue<'a>(&mut self, accepted: &'a Accepted<'_>) -> Cow<'a, Object> {
         let Some(rescue) = &accepted.rescue else {
             return Cow::Borrowed(&accepted.delta);
         };
@@ -41,22 +39,23 @@ impl LocalNode {
 
     /// Keeps the state of a key in the history, and warns that it may have lost a write.
     pub(crate) fn doubt_key(&mut self, key: Key) {
-        let is_kept = self.keep_whole(&key);
+        let is_kept = self.keep_in_history(&key);
         self.io.output(Output::DoubtfulKey { key, is_kept });
     }
 
     /// Keeps the state of a key in the history, and warns that its dots were used twice. `peer` has
     /// the other state, or is this node if the sender is unknown.
     pub(crate) fn report_difference(&mut self, key: &Key, peer: NodeId) {
-        self.note_differing(key);
+        self.note_reused_dots(key);
 
-        let is_kept = self.keep_whole(key);
+        let is_kept = self.keep_in_history(key);
         let key = key.clone();
         self.io.output(Output::Differed { key, peer, is_kept });
     }
 
-    /// Counts a key with reused dots. Returns whether `doctor` names it from now on.
-    pub(crate) fn note_differing(&mut self, key: &Key) -> bool {
+    /// Counts a key with reused dots. Returns whether this call has added it to the list of such keys
+    /// that `meshwork doctor` shows.
+    pub(crate) fn note_reused_dots(&mut self, key: &Key) -> bool {
         self.io.counts.divergent_keys += 1;
 
         let may_name = self.differing.len() < NAMED_MAX && !self.policies.is_erased(key);

@@ -21,7 +21,7 @@ use crate::forgery::{lost_in_join, may_name_own_dots, rescue_own_writes};
 use crate::io::peers::Peers;
 use crate::key::Key;
 use crate::merge::arrival::{Arrival, DeltaOrigin};
-use crate::merge::collected::{deletion_of, without_deleted};
+use crate::merge::collected::{tombstone_version, without_deleted};
 use crate::message::policy::is_own;
 use crate::placement::holdings::Holdings;
 use crate::policy::Policies;
@@ -77,47 +77,67 @@ pub(super) enum RescueCause {
     ReusedDots,
 }
 
-/// Judges a delta. Returns `None` if it only repeats a deletion that all replicas know, so that its
-/// join would bring a collected tombstone back.
+/// Judges a delta. Returns `None` if its join would only bring a collected tombstone back.
 pub(crate) fn judge<'a>(
     arrival: Arrival<'a>,
     state: KeyState<'_>,
     mesh: &MeshView<'_>,
 ) -> Option<Accepted<'a>> {
-    let mut accepted = Accepted::unchanged(arrival);
+    let mut accepted = match &state.collected {
+        Some(collected) => delete_collected_writes(arrival, state.object, collected, mesh)?,
+        None => Accepted::unchanged(arrival),
+    };
 
-    if let Some(collected) = &state.collected {
-        let deletion = deletion_of(arrival.key, arrival.delta, collected, mesh.policies);
-        if let Some(left) = without_deleted(arrival.delta, &deletion) {
-            accepted.delta = Cow::Owned(left);
-            accepted.had_collected_writes = true;
-        }
+    // Without an object, the join can destroy no value.
+    let Some(object) = state.object else {
+        return Some(accepted);
+    };
+    let remaining = Arrival::new(arrival.key, &accepted.delta, arrival.origin);
+    accepted.was_deleted_in_advance = was_deleted_in_advance(remaining, object, mesh);
 
-        // A replica with an outdated value has to learn of the deletion from a new tombstone. Any
-        // other sender drops its cached copy by itself.
-        let needs_tombstone = accepted.had_collected_writes && !is_from_outside(arrival, mesh);
-        let changes_nothing = state.object.is_none()
-            && is_known_deletion(arrival.key, &accepted.delta, collected, mesh);
-        if changes_nothing && !needs_tombstone {
-            return None;
-        }
+    // The alias of a rescue depends on the object. A second rescue from another state of the key would
+    // therefore double the writes, so only the stored object is rescued from a forgery.
+    if state.is_stored {
+        accepted.rescue = rescue_from_forgery(remaining, object, mesh);
     }
-
-    if let Some(object) = state.object {
-        let left = Arrival::new(arrival.key, &accepted.delta, arrival.origin);
-        accepted.was_deleted_in_advance = was_deleted_in_advance(left, object, mesh);
-
-        // The alias of a rescue depends on the object. A second rescue from another state of the key
-        // would therefore double the writes.
-        if state.is_stored {
-            accepted.rescue = rescue_from_forgery(left, object, mesh);
-        }
-        if accepted.rescue.is_none() {
-            accepted.rescue = rescue_from_reuse(left, object, mesh);
-        }
+    if accepted.rescue.is_none() {
+        accepted.rescue = rescue_from_reuse(remaining, object, mesh);
     }
-
     Some(accepted)
+}
+
+/// Deletes the `collected` writes in a delta. Returns `None` if the key is absent, and no replica needs
+/// the tombstone that remains.
+fn delete_collected_writes<'a>(
+    arrival: Arrival<'a>,
+    object: Option<&Object>,
+    collected: &CausalContext,
+    mesh: &MeshView<'_>,
+) -> Option<Accepted<'a>> {
+    let mut accepted = Accepted::unchanged(arrival);
+    let deletion = tombstone_version(arrival.key, arrival.delta, collected, mesh.policies);
+    if let Some(remaining) = without_deleted(arrival.delta, &deletion) {
+        accepted.delta = Cow::Owned(remaining);
+        accepted.had_collected_writes = true;
+    }
+
+    let changes_nothing =
+        object.is_none() && is_known_deletion(arrival.key, &accepted.delta, collected, mesh);
+    if !changes_nothing {
+        return Some(accepted);
+    }
+
+    // A sender that is no replica drops its outdated copy when it receives the acknowledgement.
+    if is_pushed_by_non_replica(arrival, mesh) {
+        return None;
+    }
+
+    // A replica with an outdated value learns of the deletion only from a new tombstone.
+    if accepted.had_collected_writes {
+        Some(accepted)
+    } else {
+        None
+    }
 }
 
 impl MeshView<'_> {
@@ -152,7 +172,7 @@ impl<'a> Accepted<'a> {
 }
 
 /// Whether a node that is no replica of the key has pushed the delta.
-fn is_from_outside(arrival: Arrival<'_>, mesh: &MeshView<'_>) -> bool {
+fn is_pushed_by_non_replica(arrival: Arrival<'_>, mesh: &MeshView<'_>) -> bool {
     let replicas = mesh.holdings.replicas(&arrival.key.position());
     arrival
         .origin
@@ -171,9 +191,16 @@ fn is_known_deletion(
         return false;
     }
 
-    let (dots, sum_writers) = state.remains();
+    let (deleted_dots, counter_writers) = state.remains();
+    let was_collected = collected.is_superset(&deleted_dots);
+
+    // A counter has one running sum for each writer. A writer that has missed the deletion would bring
+    // its whole sum back with its next addition, so the tombstone has to stay for it.
     let replicas = mesh.holdings.replicas(&key.position());
-    collected.is_superset(&dots) && mesh.peers.all_know(replicas, &dots, &sum_writers)
+    was_collected
+        && mesh
+            .peers
+            .all_know(replicas, &deleted_dots, &counter_writers)
 }
 
 /// Whether the object already deletes a value that a peer pushes. That is normal for a late push, but

@@ -18,7 +18,7 @@ pub fn late_renewals(engine: &Replication) -> Vec<Key> {
 pub fn note_late_renewal(engine: &mut Replication, key: Key) {
     if !engine.node.policies.is_erased(&key) && !late_renewals(engine).contains(&key) {
         let node = &mut engine.node;
-        let is_kept = node.keep_whole(&key);
+        let is_kept = node.keep_in_history(&key);
         node.late_renewals
             .report(Output::LateRenewal { key, is_kept }, &mut node.io);
     }

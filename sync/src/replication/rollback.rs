@@ -310,5 +310,5 @@ impl Replication {
 /// Reports a key that two copies of a leaf have written under the same dots. Returns whether the
 /// report is new.
 pub fn note_reused_dots(engine: &mut Replication, key: &crate::Key) -> bool {
-    !engine.node.differing.contains(key) && engine.node.note_differing(key)
+    !engine.node.differing.contains(key) && engine.node.note_reused_dots(key)
 }

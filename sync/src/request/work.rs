@@ -117,7 +117,7 @@ impl Work {
     }
 
     /// Whether the change depends on the present value.
-    pub(crate) const fn looks(&self) -> bool {
+    pub(crate) const fn reads_value(&self) -> bool {
         matches!(self, Self::Function(_))
     }
 

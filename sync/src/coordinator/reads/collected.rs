@@ -12,7 +12,7 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::reads::pending::PendingRead;
 use crate::local_node::LocalNode;
 use crate::merge::arrival::{Arrival, DeltaOrigin};
-use crate::merge::collected::{collected_writes, deletion_of, without_deleted};
+use crate::merge::collected::{collected_writes, tombstone_version, without_deleted};
 use crate::merge::verdict::{KeyState, judge};
 use crate::message::flags::{COLLECTED, without_flags};
 use crate::message::{Message, RejectMessage};
@@ -112,7 +112,7 @@ pub(super) fn with_gone(missing: Option<Object>, gone: CausalContext) -> Object 
 /// Removes deleted writes from the answer, because some of the merged copies may be old.
 pub(super) fn take_out_deleted(pending: &mut PendingRead, node: &mut LocalNode, cache: &mut Cache) {
     for deleted in pending.deleted() {
-        let deletion = deletion_of(&pending.key, &pending.merged, &deleted, &node.policies);
+        let deletion = tombstone_version(&pending.key, &pending.merged, &deleted, &node.policies);
         if let Some(left) = without_deleted(&pending.merged, &deletion) {
             pending.merged = left;
         }

@@ -26,11 +26,17 @@ impl BundleEntries {
         Some(Self(node.stored_entries(arrival.key)))
     }
 
+    /// Reports the entries that the join has added or removed.
     pub(super) fn after_join(self, arrival: Arrival<'_>, applied: &Applied, node: &mut LocalNode) {
+        // The node lists its bundles again only after one has changed.
         node.has_new_bundles |= applied.changed();
 
-        let is_write = matches!(arrival.origin, DeltaOrigin::Write { .. });
-        let own_dot = arrival.origin.own_dot().filter(|_| is_write);
+        // A `Wakeup` may have an own dot, too, but is no new write.
+        let own_dot = if let DeltaOrigin::Write { last_dot } = arrival.origin {
+            Some(last_dot)
+        } else {
+            None
+        };
         node.note_stored_entries(arrival.key, self.0, own_dot);
     }
 }

@@ -17,7 +17,7 @@ impl DecidedClaim {
     /// nothing to guard.
     pub(super) fn before_join(arrival: Arrival<'_>, node: &mut LocalNode) -> Option<Self> {
         // The coordinator has checked an own write already.
-        if !arrival.origin.is_concurrent() {
+        if !arrival.origin.may_be_concurrent() {
             return None;
         }
 
@@ -32,23 +32,25 @@ impl DecidedClaim {
         Some(Self { decision })
     }
 
+    /// Schedules a write that leaves the key with exactly one decision, if the join has spoilt it.
     pub(super) fn after_join(self, arrival: Arrival<'_>, node: &mut LocalNode) {
         let position = arrival.key.position();
         let Some(entry) = node.storage.entry(&position, &node.io) else {
             return;
         };
 
-        let is_sound = match decided_count(&entry.object) {
+        let must_restore = match decided_count(&entry.object) {
             // The key has a value that is no decision.
-            None => false,
+            None => true,
             // A decision must never disappear.
-            Some(0) => self.decision.is_none(),
-            Some(1) => true,
-            // If each replica merged the duplicates, their writes would be duplicates again.
-            Some(_) => node.holdings.replicas(&position).first() != Some(&node.io.me),
+            Some(0) => self.decision.is_some(),
+            Some(1) => false,
+            // Several proposers have published the decision. Only the first replica replaces these
+            // duplicates, because the writes of several replicas would be duplicates again.
+            Some(_) => node.holdings.replicas(&position).first() == Some(&node.io.me),
         };
 
-        if !is_sound {
+        if must_restore {
             let restoration = Task::RestoreClaim(arrival.key.clone(), self.decision);
             node.io.add_task(restoration);
         }

@@ -15,7 +15,7 @@ pub(super) struct ExpiredKey;
 impl ExpiredKey {
     pub(super) fn before_join(arrival: Arrival<'_>, node: &LocalNode) -> Option<Self> {
         // An own write deletes the expired values itself.
-        let brings_value = arrival.origin.is_concurrent() && arrival.delta.has_value();
+        let brings_value = arrival.origin.may_be_concurrent() && arrival.delta.has_value();
         (brings_value && is_expired(arrival.key, node)).then_some(Self)
     }
 
@@ -29,24 +29,28 @@ impl ExpiredKey {
 }
 
 impl LocalNode {
-    /// Whether this node may delete the expired writes of a key by itself, with a mark of the expiry.
+    /// Whether this node may delete the expired writes of a key by itself.
+    ///
+    /// Such a deletion has a *mark*, which lists the deleted dots. A node with a concurrent renewal of
+    /// the key can then write their values again.
     pub(crate) fn may_expire(&self, key: &Key) -> bool {
         let replicas = self.holdings.replicas(&key.position());
         let is_writing_replica = replicas.contains(&self.io.me) && self.io.takes_writes;
 
         // A single clock may be days ahead.
         let trusts_clock = replicas.len() == 1 || self.io.has_compared_clocks();
-        let all_read_marks = self.io.peers.common.speaks(Terms::V6);
+        let all_peers_support_marks = self.io.peers.common.speaks(Terms::V6);
 
         // These keys must contain nothing but their values.
         let namespace = key.namespace();
         let takes_no_mark =
             is_own(namespace) || is_bundle(key) || self.policies.has_claims(namespace);
 
-        is_writing_replica && trusts_clock && all_read_marks && !takes_no_mark
+        is_writing_replica && trusts_clock && all_peers_support_marks && !takes_no_mark
     }
 }
 
+/// Whether the stored object has expired. The verdict or the join has loaded it into memory already.
 fn is_expired(key: &Key, node: &LocalNode) -> bool {
     let entry = node.storage.cached(&key.position());
     entry.is_some_and(|it| node.io.is_expired(&it.object))

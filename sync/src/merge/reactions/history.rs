@@ -54,7 +54,8 @@ pub(super) fn before_join(
     }
 }
 
-/// Whether a mirror has a version of a file while no replica answers.
+/// Whether the object is a file, and no replica answers. This node may then have the only copy of that
+/// version.
 fn has_unreplicated_file(key: &Key, node: &mut LocalNode) -> bool {
     let position = key.position();
     if !node.is_unanswered(&position) {
@@ -67,18 +68,18 @@ fn has_unreplicated_file(key: &Key, node: &mut LocalNode) -> bool {
 
 /// Whether a forged delta could delete writes that still wait in this node's outbox.
 fn may_lose_undelivered_writes(arrival: Arrival<'_>, node: &LocalNode) -> bool {
-    arrival.origin.is_concurrent()
+    arrival.origin.may_be_concurrent()
         && node.delivery.holds(&arrival.key.position())
         && node.policies.may_be_forged(arrival.key)
 }
 
-/// Whether a delta deletes values in the way of a cloned leaf or a forger.
+/// Whether a delta deletes values only by naming their dots in its version.
 ///
-/// An ordinary write lists the dots that it replaces as removed. These writers instead name the dots in
-/// their versions, without having seen the values.
+/// A cloned leaf or a forger does so without having seen the values. An ordinary write lists the dots
+/// that it replaces as removed.
 fn may_delete_by_mistake(arrival: Arrival<'_>, node: &mut LocalNode) -> bool {
     let Arrival { key, delta, origin } = arrival;
-    if !origin.is_concurrent() {
+    if !origin.may_be_concurrent() {
         return false;
     }
     let Some(entry) = node.storage.entry(&key.position(), &node.io) else {
@@ -95,10 +96,11 @@ fn may_delete_by_mistake(arrival: Arrival<'_>, node: &mut LocalNode) -> bool {
     has_such_writers && deletes_by_version(&entry.object, delta)
 }
 
-/// Lets the history of a replica examine a version of a file, which may arrive after its successor.
-pub(super) fn note_late_version(arrival: Arrival<'_>, node: &mut LocalNode) {
+/// Offers an arriving version of a file to the history of a replica. The history records the version if
+/// the object has its successor already, because the join then drops it.
+pub(super) fn offer_file_version(arrival: Arrival<'_>, node: &mut LocalNode) {
     let Arrival { key, delta, origin } = arrival;
-    if !origin.is_concurrent() || !has_file(delta) {
+    if !origin.may_be_concurrent() || !has_file(delta) {
         return;
     }
 
@@ -114,12 +116,12 @@ pub(super) fn note_late_version(arrival: Arrival<'_>, node: &mut LocalNode) {
 impl LocalNode {
     /// Keeps the present state of a key in the history, however many states were kept lately. Returns
     /// whether the history has taken it.
-    pub(crate) fn keep_whole(&mut self, key: &Key) -> bool {
+    pub(crate) fn keep_in_history(&mut self, key: &Key) -> bool {
         if !self.policies.keeps_history(key) {
             return false;
         }
 
-        // No join follows, and with this cause the history needs no delta for its decision.
+        // With `Supersession::Repair`, the history needs no delta for its decision.
         let no_delta = Object::new();
         let cause = Supersession::Repair;
         self.history

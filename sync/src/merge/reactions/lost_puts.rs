@@ -6,7 +6,7 @@ use crate::merge::arrival::Arrival;
 
 pub(super) fn after_join(arrival: Arrival<'_>, node: &mut LocalNode) {
     let returns_lost_put =
-        arrival.origin.is_concurrent() && node.storage.covers_lost_put(arrival.delta.version());
+        arrival.origin.may_be_concurrent() && node.storage.covers_lost_put(arrival.delta.version());
 
     // The crash has also undone the entry in the outbox, so other replicas may lack the put.
     if returns_lost_put {

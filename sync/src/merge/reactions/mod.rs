@@ -38,7 +38,7 @@ pub(super) struct Reactions {
 impl Reactions {
     pub(super) fn before_join(arrival: Arrival<'_>, node: &mut LocalNode) -> Self {
         keep_superseded_state(arrival, node);
-        history::note_late_version(arrival, node);
+        history::offer_file_version(arrival, node);
 
         Self {
             expired: ExpiredKey::before_join(arrival, node),

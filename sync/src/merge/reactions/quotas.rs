@@ -4,7 +4,7 @@ use crate::local_node::LocalNode;
 use crate::merge::arrival::Arrival;
 use crate::quota::weight::Weight;
 
-/// The weight of an object that may belong to an account.
+/// The size with which an object counts towards quotas, if it may belong to the account of one.
 #[derive(Debug)]
 pub(super) struct AccountedWeight(Weight);
 
@@ -18,24 +18,36 @@ impl AccountedWeight {
         Some(Self(node.storage.weight_at(&position, &node.io)))
     }
 
+    /// Books the change of the object's size on its accounts.
     pub(super) fn after_join(self, arrival: Arrival<'_>, node: &mut LocalNode) {
-        let LocalNode { io, storage, .. } = node;
         let position = arrival.key.position();
-
         let before = self.0;
-        let after = storage.weight_at(&position, io);
-        io.ledger.note(arrival.key, &position, after - before);
+        let after = node.storage.weight_at(&position, &node.io);
+        node.io.ledger.note(arrival.key, &position, after - before);
 
-        // The records of an object keep its replaced and removed values until it is rewritten.
-        let has_shrunk = after.bytes < before.bytes;
-        let has_mostly_garbage = has_shrunk && storage.has_replaced_registers(&position);
-
-        // An account near its limit needs the room of each removed element at once.
-        let is_removal = !arrival.delta.has_value();
-        let frees_scarce_room = is_removal && storage.has_removals_in_full_account(&position, io);
-
-        if has_mostly_garbage || frees_scarce_room {
-            storage.rewrite(&position, io);
+        if wastes_disk(arrival, after - before, node) {
+            node.storage.rewrite(&position, &mut node.io);
         }
     }
+}
+
+/// Whether an object should be rewritten as one record, after its weight has changed by `growth`.
+///
+/// Its records keep replaced and removed values until then, so the disk would hold more than the
+/// account shows.
+fn wastes_disk(arrival: Arrival<'_>, growth: Weight, node: &mut LocalNode) -> bool {
+    let position = arrival.key.position();
+
+    // A shorter value has replaced a longer one, which the records still contain.
+    let has_shrunk = growth.bytes < 0;
+    if has_shrunk && node.storage.has_replaced_registers(&position) {
+        return true;
+    }
+
+    // An account near its limit needs the room of each removed element at once.
+    let is_removal = !arrival.delta.has_value();
+    is_removal
+        && node
+            .storage
+            .has_removals_in_full_account(&position, &node.io)
 }

@@ -3,6 +3,11 @@
 //! A write to a counter or a collection moves the deadline, but does not repeat the older parts. A
 //! replica that lacks this write deletes these parts at the old deadline. This node writes them
 //! again if the expiry has a mark. Otherwise, it keeps them in its history, and reports the loss.
+//!
+//! * The *parts* of a key are the elements of its collection, or the sums of its counter.
+//! * The *mark* of an expiry lists the dots of the parts that it deletes. It is stored among the
+//!   deadlines of the delta.
+//! * A renewal is *late* if the replicas have not acknowledged it shortly before the old deadline.
 
 use std::sync::Arc;
 
@@ -63,30 +68,35 @@ impl MissedRenewal {
 
     /// Writes the deleted parts again, or reports their loss.
     pub(super) fn resolve(self, key: &Key, earlier: EarlierState, node: &mut LocalNode) {
-        let is_kept = earlier == EarlierState::Kept;
-
-        // A loss is reported if no replica had the renewal in time. A linked mesh acknowledges no
-        // renewal, so there the pace of the history limits the reports.
-        let mut is_reported = false;
-        if self.may_lose_parts && self.may_be_expiry(key, node) {
-            let was_unacknowledged = node.renewals.end(&key.position(), &mut node.io);
-            let is_kept_for_linked_mesh = self.is_linked_deletion && is_kept;
-            is_reported = was_unacknowledged || is_kept_for_linked_mesh;
-        }
-
+        let must_report = self.end_lost_renewal(key, earlier, node);
         let loss = || Output::LateRenewal {
             key: key.clone(),
-            is_kept,
+            is_kept: earlier == EarlierState::Kept,
         };
         let may_write =
             || node.io.takes_writes && node.policies.rights.allow(&node.io.me, Right::Write, key);
 
         if let Some(parts) = self.parts.filter(|_| may_write()) {
+            // The task reports the loss only if it fails to write the parts.
             let renewal = Task::Renew(key.clone(), parts.into(), loss().into());
             node.io.add_task(renewal);
-        } else if is_reported {
+        } else if must_report {
             node.late_renewals.report(loss(), &mut node.io);
         }
+    }
+
+    /// Stops waiting for the acknowledgement of a renewal that the delta may have defeated. Returns
+    /// whether the user has to learn of the loss.
+    fn end_lost_renewal(&self, key: &Key, earlier: EarlierState, node: &mut LocalNode) -> bool {
+        if !self.may_lose_parts || !self.may_be_expiry(key, node) {
+            return false;
+        }
+        let was_unacknowledged = node.renewals.end(&key.position(), &mut node.io);
+
+        // A linked mesh acknowledges no renewal. Its deletion is reported only if the history has kept
+        // the state, which limits the rate of these reports.
+        let is_kept_for_linked_mesh = self.is_linked_deletion && earlier == EarlierState::Kept;
+        was_unacknowledged || is_kept_for_linked_mesh
     }
 
     /// Whether the delta may be an expiry, and not the deletion of a client.
@@ -97,8 +107,8 @@ impl MissedRenewal {
         let has_waited = node.renewals.is_overdue(&key.position(), &node.io);
 
         // Release 0.2.0 neither marks nor waits, and a linked mesh may run that release.
-        let may_be_old_release = !node.io.peers.common.speaks(Terms::V6)
-            || node.policies.keeps_all_tombstones(key.namespace());
+        let may_be_old_release =
+            !node.io.peers.common.speaks(Terms::V6) || may_be_linked(key, node);
 
         has_mark || has_waited || may_be_old_release
     }
@@ -108,7 +118,7 @@ impl MissedRenewal {
 /// test reads no object, and most deltas fail it.
 fn may_be_premature_expiry(arrival: Arrival<'_>, node: &LocalNode) -> bool {
     let Arrival { key, delta, origin } = arrival;
-    if !origin.is_concurrent() {
+    if !origin.may_be_concurrent() {
         return false;
     }
 
@@ -116,7 +126,7 @@ fn may_be_premature_expiry(arrival: Arrival<'_>, node: &LocalNode) -> bool {
     let has_late_renewal = node.renewals.is_late(&key.position(), &node.io);
     let is_suspect = may_have_mark || has_late_renewal || is_linked_deletion(arrival, node);
 
-    is_suspect && has_renewals(key, node)
+    is_suspect && protects_renewals(key, node)
 }
 
 /// Returns the renewed parts that the mark of an expiry names as deleted.
@@ -125,19 +135,22 @@ fn parts_of_marked_expiry(
     delta: &Object,
     node: &LocalNode,
 ) -> Option<MissedParts> {
-    delta.as_expiry()?;
+    let may_have_mark = delta.as_expiry().is_some();
+    if !may_have_mark {
+        return None;
+    }
 
     let writer = node.storage.replica_id();
     missed_parts(object, delta, Some(writer), node.io.day_ms())
 }
 
-/// Whether a delta removes parts of an object whose renewal its writer may lack. Without a mark, such
-/// a removal cannot be told from an expiry.
+/// Whether a delta without a mark may be an expiry that has missed a renewal. Such an expiry looks like
+/// an ordinary removal, so this test errs on the side of keeping the state.
 fn may_lose_unmarked_parts(arrival: Arrival<'_>, object: &Object, node: &LocalNode) -> bool {
     let io = &node.io;
     let is_unknown_to_replicas = node.renewals.is_late(&arrival.key.position(), io);
-    let is_unknown_to_linked_mesh =
-        is_linked_deletion(arrival, node) && deadline_of_parts(object, io).is_some();
+    let has_expiring_parts = || deadline_of_parts(object, io).is_some();
+    let is_unknown_to_linked_mesh = is_linked_deletion(arrival, node) && has_expiring_parts();
 
     (is_unknown_to_replicas || is_unknown_to_linked_mesh)
         && !io.is_expired(object)
@@ -150,11 +163,16 @@ fn is_linked_deletion(arrival: Arrival<'_>, node: &LocalNode) -> bool {
     let Arrival { key, delta, .. } = arrival;
     delta.is_deleted()
         && node.holdings.is_replica(key.position().partition())
-        && node.policies.keeps_all_tombstones(key.namespace())
+        && may_be_linked(key, node)
+}
+
+/// Whether a linked mesh may write a key. A link makes its namespace keep all tombstones.
+fn may_be_linked(key: &Key, node: &LocalNode) -> bool {
+    node.policies.keeps_all_tombstones(key.namespace())
 }
 
 /// Whether the renewed parts of a key deserve protection. Clients write neither bundles nor the keys
 /// of the mesh itself, and an erased key must lose its values.
-fn has_renewals(key: &Key, node: &LocalNode) -> bool {
+fn protects_renewals(key: &Key, node: &LocalNode) -> bool {
     !is_own(key.namespace()) && !is_bundle(key) && !node.policies.is_erased(key)
 }

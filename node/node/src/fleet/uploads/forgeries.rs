@@ -9,7 +9,7 @@ use futures::future::join_all;
 use meshwork_crdt::{CausalContext, Dot, Object};
 use meshwork_leaf_core::internals::{RECHECK_MS, UploadTags};
 use meshwork_leaf_core::{Outcome, Refusal, SentChange, Usage, may_write};
-use meshwork_sync::internals::{may_be_forged, names_dot, shows_effect};
+use meshwork_sync::internals::{may_be_forged, names_future_dot, shows_effect};
 use meshwork_sync::{Key, Level};
 
 use super::Uploader;
@@ -61,7 +61,7 @@ impl Uploader<'_> {
     }
 
     fn is_named(&self, counter: u64, object: &Object) -> bool {
-        names_dot(
+        names_future_dot(
             object,
             Dot::new(self.id.replica(self.upload.writer), counter),
         )
