@@ -117,6 +117,7 @@ pub use policy::erasures::{ErasureState, Erasures};
 pub use policy::members::LimitMember;
 pub use policy::namespaces::{KEPT_BY_NODES, MESH_LINKS, is_kept_by_nodes};
 pub use policy::retention::MemberRetention;
+pub use policy::roles::MemberTier;
 pub use policy::settings::{NamespaceSetting, SetNamespace};
 pub use policy::tickets::StoredTicket;
 #[doc(hidden)]

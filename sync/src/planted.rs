@@ -18,6 +18,10 @@ pub enum HouseholdBug {
     LaptopStandsIn,
     /// The history keeps only the first versions of a period.
     LatestVersionSkipped,
+    /// A member confirms a cached copy that it is evicting, so two members drop a content at once.
+    BothEvict,
+    /// A member takes contents for others beyond its room.
+    RoomIgnored,
 }
 
 thread_local! {

@@ -38,7 +38,8 @@ impl Terms {
     /// The first protocol version in which mirrors sync with their neighbours.
     pub const V6: u16 = 6;
 
-    /// The first protocol version in which messages omit the contents of moved files.
+    /// The first protocol version in which messages omit the contents of moved files, and members know
+    /// cold storage.
     pub const V7: u16 = 7;
 
     /// Whether the peer understands a version of the protocol.

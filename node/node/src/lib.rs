@@ -88,6 +88,7 @@ pub use meshwork_leaf_core::LeafId;
 pub use meshwork_membership::{MemberRole, NodeId};
 #[doc(inline)]
 pub use meshwork_protocol::{Battery, NetworkCost, SetRole};
+pub use meshwork_sync::MemberTier;
 #[doc(inline)]
 pub use meshwork_sync::{
     Cursor, EntryId, Expires, Found, Grant, InvalidKey, Key, Level, Lifetime, List, Listed,

@@ -36,6 +36,7 @@ mod stall;
 mod status;
 mod steady;
 mod takeover;
+mod tiers;
 #[cfg(feature = "query")]
 mod views;
 mod voter_fields;

@@ -9,6 +9,7 @@ use meshwork_sync::{LimitMember, Policies};
 use super::clock::Clock;
 use super::config::roles;
 use super::node::Node;
+use super::tiers::{publish_tier, tier_of};
 
 /// The role of a member was not changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -24,7 +25,7 @@ pub enum SetRole {
     Ephemeral,
     /// The member is limited, or has the weight 0.
     #[error(
-        "this member holds no replicas, so it cannot be a server: lift its limits, or raise `weight` in its settings.toml"
+        "this member holds no replicas, so it can be neither a server nor cold storage: lift its limits, or raise `weight` in its settings.toml"
     )]
     NoStorage,
     /// This node could not write the record.
@@ -113,11 +114,22 @@ impl Node {
     }
 }
 
-/// Returns a member's metadata with its assigned role, if they contain another one.
+/// Returns a member's metadata with its assigned role and tier, if they contain other ones.
 pub(super) fn with_assigned_role(meta: &Meta, id: NodeId, policies: &Policies) -> Option<Meta> {
-    let role = policies
-        .assigned_role(&id)
-        .filter(|it| *it != meta.role())?;
+    let role = policies.assigned_role(&id).filter(|it| *it != meta.role());
+    let tier = policies
+        .assigned_tier(&id)
+        .filter(|it| *it != tier_of(meta));
+    if role.is_none() && tier.is_none() {
+        return None;
+    }
+
     let mut meta = meta.clone();
-    meta.set_role(role).ok().map(|()| meta)
+    if let Some(role) = role {
+        meta.set_role(role).ok()?;
+    }
+    if let Some(tier) = tier {
+        publish_tier(&mut meta, tier);
+    }
+    Some(meta)
 }

@@ -121,10 +121,13 @@ impl Node {
         let holders = || self.replica_members().filter(has_room);
         let servers = || holders().filter(|it| self.placement().servers().contains(&it.id));
         // Servers get contents first, so two of them hold both copies.
-        match servers().count() {
+        let mut zones = match servers().count() {
             0 | 1 => zones_of(holders()),
             _ => zones_of(servers()),
-        }
+        };
+
+        zones.append(&mut self.cold_zones());
+        zones
     }
 
     /// Returns the risks of each zone, if members that can hold replicas are in several zones.
@@ -249,7 +252,7 @@ impl Node {
     }
 }
 
-fn zones_of<'a>(members: impl Iterator<Item = &'a Member>) -> BTreeSet<String> {
+pub(super) fn zones_of<'a>(members: impl Iterator<Item = &'a Member>) -> BTreeSet<String> {
     members.map(|it| it.meta.zone.clone()).collect()
 }
 

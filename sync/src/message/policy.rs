@@ -64,6 +64,9 @@ impl Policy {
     /// Leaves write the keys. The field has no value, and stays for good.
     pub(crate) const LEAVES: u16 = 14;
 
+    /// The [tier](crate::MemberTier) that an administrator has assigned to a member.
+    pub(crate) const TIER: u16 = 23;
+
     /// The name of the role that an administrator has assigned to a member.
     pub(crate) const ROLE: u16 = 24;
 

@@ -30,7 +30,7 @@ mod restore;
 pub(crate) mod retention;
 pub(crate) mod revoked_issuers;
 pub(crate) mod rights;
-mod roles;
+pub(crate) mod roles;
 pub(crate) mod schemas;
 pub(crate) mod settings;
 pub(crate) mod tenure;

@@ -115,7 +115,7 @@ impl Rights {
         self.are_new |= policy.said(Policy::VOUCHED).is_some() && self.vouched.insert(node);
         self.are_new |= self.doors.learn(node, policy);
         self.are_new |= self.shut_out.learn(node, policy);
-        self.are_new |= policy.said(Policy::ROLE).is_some();
+        self.are_new |= policy.said(Policy::ROLE).is_some() || policy.said(Policy::TIER).is_some();
         let grants = policy.grants();
         if self.limited.get(&node) == grants.as_ref() {
             return None;

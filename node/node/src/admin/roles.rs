@@ -2,6 +2,7 @@
 
 use meshwork_membership::{MemberRole, NodeId};
 use meshwork_protocol::{Availability, SetRole};
+use meshwork_sync::MemberTier;
 
 use crate::mesh::{Mesh, RequestError};
 
@@ -25,6 +26,22 @@ impl Mesh {
         role: MemberRole,
     ) -> Result<(), RequestError<SetRole>> {
         let set = self.call(move |node, clock| node.set_role(clock, member, role));
+        Ok(set.await.ok_or(RequestError::Stopped)??)
+    }
+
+    /// Makes a member cold storage, or an ordinary member again. Its role stays.
+    ///
+    /// The tier overrides the member's own settings. A member that is offline takes it on when it
+    /// returns.
+    ///
+    /// # Errors
+    /// [`SetRole`]. Nothing has changed then.
+    pub async fn set_tier(
+        &self,
+        member: NodeId,
+        tier: MemberTier,
+    ) -> Result<(), RequestError<SetRole>> {
+        let set = self.call(move |node, clock| node.set_tier(clock, member, tier));
         Ok(set.await.ok_or(RequestError::Stopped)??)
     }
 }

@@ -18,10 +18,12 @@ use meshwork_crdt::{Merges, ReplicaId};
 use meshwork_membership::{MemberRole, Meta, NodeId, Time};
 use meshwork_net::{Address, Net, NetConfig, NetEvents, NetLimits, StartNet, WebCertificate};
 use meshwork_protocol::internals::Takeover;
+use meshwork_protocol::internals::publish_tier;
 use meshwork_protocol::node_clock::NodeClock;
 use meshwork_protocol::{Battery, Node, NodeConfig, NodeSetup, OpenNode, roles};
 use meshwork_store::encryption::{DataFiles, EncryptionError, FolderKey, UnlockedFolder};
 use meshwork_store::{DataDir, OpenDataDir, OpenStoreError, Opened};
+use meshwork_sync::MemberTier;
 use meshwork_sync::{Config, ReadStore, Store, Terms};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -73,6 +75,7 @@ pub struct Builder {
     room: Option<ByteSize>,
     files_cache: Option<ByteSize>,
     voter: bool,
+    tier: MemberTier,
     role: MemberRole,
     /// The way in which an empty folder becomes a node.
     first_start: Option<FirstStart>,
@@ -217,6 +220,7 @@ impl Builder {
             files_cache: None,
             voter: false,
             role: MemberRole::Member,
+            tier: MemberTier::Ordinary,
             first_start: None,
             spans: None,
             key: None,
@@ -299,6 +303,17 @@ impl Builder {
     #[must_use]
     pub fn server(mut self) -> Self {
         self.role = MemberRole::Server;
+        self
+    }
+
+    /// Marks the machine as cold storage, such as a NAS, which gets the content of every file.
+    ///
+    /// Servers then keep only the contents that are in use. A cold member may sleep, and offers nine
+    /// tenths of its disk unless it has a [`room`](Self::room). Without this call, `cold` in the settings
+    /// of the folder applies. [`Mesh::set_tier`] overrides both.
+    #[must_use]
+    pub fn cold(mut self) -> Self {
+        self.tier = MemberTier::Cold;
         self
     }
 
@@ -452,6 +467,9 @@ impl Builder {
         if role != MemberRole::Member {
             self.role = role;
         }
+        if matches!(Settings::read_tier(&self.folder), Ok(MemberTier::Cold)) {
+            self.tier = MemberTier::Cold;
+        }
         self.settle(&mut member.settings);
         Ok(member)
     }
@@ -564,7 +582,13 @@ impl Builder {
             id,
             meta: crate::backup::last_saved::LastSaved::recall(
                 &self.folder,
-                meta(&member.settings, self.role, instance, adopted.replica),
+                meta(
+                    &member.settings,
+                    self.role,
+                    self.tier,
+                    instance,
+                    adopted.replica,
+                ),
             ),
             replica: adopted.replica,
             mesh_key: *member.mesh.as_bytes(),
@@ -683,7 +707,13 @@ fn look_at_contacts(net: &Net, folder: &Path) {
 
 /// Returns the description of this node for other members. Its addresses follow once the system has
 /// assigned them.
-fn meta(settings: &Settings, role: MemberRole, instance: u64, replica: ReplicaId) -> Meta {
+fn meta(
+    settings: &Settings,
+    role: MemberRole,
+    tier: MemberTier,
+    instance: u64,
+    replica: ReplicaId,
+) -> Meta {
     let mut meta = Meta {
         name: settings.name.clone(),
         addresses: Vec::new(),
@@ -698,6 +728,7 @@ fn meta(settings: &Settings, role: MemberRole, instance: u64, replica: ReplicaId
     meta.set_field(Meta::RELEASE, env!("CARGO_PKG_VERSION"))
         .expect("versions have digits, letters and dots");
     meta.set_role(role).expect("letters");
+    publish_tier(&mut meta, tier);
     meta.set_field(Meta::PACKS, "1").expect("a digit");
     let protocol = Terms::NEWEST.version.to_string();
     meta.set_field(Meta::PROTOCOL, &protocol).expect("digits");

@@ -15,6 +15,8 @@ use meshwork_base::byte_size::ByteSize;
 use meshwork_base::text::{DecodeText, decode_text};
 use meshwork_membership::MemberRole;
 use meshwork_store::{EngineKind, explained, write_atomically};
+use meshwork_sync::MemberTier;
+use role::MemberDuties;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -331,10 +333,18 @@ impl Settings {
     /// # Errors
     /// [`ReadSettings`] if the file cannot be read or has an error.
     pub fn read_with_role(folder: &Path) -> Result<(Self, MemberRole), ReadSettings> {
-        Self::read_all(folder).map(|(settings, role, _)| (settings, role))
+        Self::read_all(folder).map(|(settings, duties, _)| (settings, duties.role))
     }
 
-    fn read_all(folder: &Path) -> Result<(Self, MemberRole, BackupSettings), ReadSettings> {
+    /// Returns the tier that the setting `cold` gives.
+    ///
+    /// # Errors
+    /// [`ReadSettings`] if the file cannot be read or has an error.
+    pub fn read_tier(folder: &Path) -> Result<MemberTier, ReadSettings> {
+        Self::read_all(folder).map(|(_, duties, _)| duties.tier)
+    }
+
+    fn read_all(folder: &Path) -> Result<(Self, MemberDuties, BackupSettings), ReadSettings> {
         let path = Self::path(folder);
         let bytes = match std::fs::read(&path) {
             Ok(bytes) => bytes,
@@ -349,9 +359,9 @@ impl Settings {
             Err(source) => return Err(ReadSettings::Text { path, source }),
         };
         let parse = |text: &str| {
-            let (role, rest) = role::split(text)?;
+            let (duties, rest) = role::split(text)?;
             let (backup, rest) = BackupSettings::split(&rest)?;
-            Self::parse(&rest).map(|settings| (settings, role, backup))
+            Self::parse(&rest).map(|settings| (settings, duties, backup))
         };
         let source = match parse(&text) {
             Ok(settings) => return Ok(settings),
@@ -377,8 +387,23 @@ impl Settings {
     /// # Errors
     /// The error of the system. The existing file is then unchanged.
     pub fn write_with_role(&self, folder: &Path, role: MemberRole) -> io::Result<()> {
+        let tier = Self::read_tier(folder).unwrap_or_default();
+        self.write_with_duties(folder, MemberDuties { role, tier })
+    }
+
+    /// The same as [`write`](Self::write), which keeps the tier in the file, with another tier.
+    ///
+    /// # Errors
+    /// The error of the system. The existing file is then unchanged.
+    pub fn write_with_tier(&self, folder: &Path, tier: MemberTier) -> io::Result<()> {
+        let role = Self::read_with_role(folder).map(|(_, role)| role);
+        let role = role.unwrap_or_default();
+        self.write_with_duties(folder, MemberDuties { role, tier })
+    }
+
+    fn write_with_duties(&self, folder: &Path, duties: MemberDuties) -> io::Result<()> {
         let backup = BackupSettings::read(folder).unwrap_or_default();
-        let text = role::line(role) + &backup.lines() + &self.to_toml();
+        let text = role::lines(duties) + &backup.lines() + &self.to_toml();
         let path = Self::path(folder);
         let written = write_atomically(&path, text.as_bytes());
         written.map_err(|error| explained(&path, error))

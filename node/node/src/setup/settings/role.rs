@@ -1,8 +1,9 @@
-//! The settings `server` and `ephemeral`.
+//! The settings `server`, `ephemeral` and `cold`.
 //!
 //! They are no fields of [`Settings`](super::Settings), because applications construct that type.
 
 use meshwork_membership::MemberRole;
+use meshwork_sync::MemberTier;
 use serde::Deserialize;
 use serde::de::Error;
 use toml::Spanned;
@@ -11,17 +12,34 @@ use toml::Spanned;
 struct RoleSettings {
     server: Option<Spanned<bool>>,
     ephemeral: Option<Spanned<bool>>,
+    cold: Option<Spanned<bool>>,
 }
 
-/// Returns the role in a settings file, and the text with these lines blanked.
-pub(super) fn split(text: &str) -> Result<(MemberRole, String), toml::de::Error> {
-    let RoleSettings { server, ephemeral } = toml::from_str(text)?;
+/// The role and the tier that the settings give a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct MemberDuties {
+    pub(super) role: MemberRole,
+    pub(super) tier: MemberTier,
+}
+
+/// Returns the duties in a settings file, and the text with these lines blanked.
+pub(super) fn split(text: &str) -> Result<(MemberDuties, String), toml::de::Error> {
+    let RoleSettings {
+        server,
+        ephemeral,
+        cold,
+    } = toml::from_str(text)?;
     let mut rest = text.to_owned();
     let mut take = |value: Spanned<bool>| {
         let end = value.span().end;
         let start = text[..end].rfind('\n').map_or(0, |at| at + 1);
         rest.replace_range(start..end, &" ".repeat(end - start));
         value.into_inner()
+    };
+
+    let tier = match cold.is_some_and(&mut take) {
+        true => MemberTier::Cold,
+        false => MemberTier::Ordinary,
     };
     let role = match (server.is_some_and(&mut take), ephemeral.is_some_and(take)) {
         (false, false) => MemberRole::Member,
@@ -33,15 +51,19 @@ pub(super) fn split(text: &str) -> Result<(MemberRole, String), toml::de::Error>
             ));
         }
     };
-    Ok((role, rest))
+    Ok((MemberDuties { role, tier }, rest))
 }
 
-/// Returns the line for a role. The default has none, so that earlier releases can read the file.
-pub(super) fn line(role: MemberRole) -> String {
-    match role == MemberRole::Member {
-        true => String::new(),
-        false => format!("{role} = true\n"),
+/// Returns the lines for the duties. The defaults have none, so that earlier releases can read the file.
+pub(super) fn lines(duties: MemberDuties) -> String {
+    let mut lines = String::new();
+    if duties.role != MemberRole::Member {
+        lines += &format!("{} = true\n", duties.role);
     }
+    if duties.tier == MemberTier::Cold {
+        lines += "cold = true\n";
+    }
+    lines
 }
 
 #[cfg(test)]
@@ -67,6 +89,15 @@ mod tests {
                 Settings::read_with_role(folder.path()).unwrap(),
                 (settings, role)
             );
+        }
+        for text in [
+            "cold = true\nserver = true",
+            "\u{feff}server = on\r\n cold=Yes # NAS\r\n",
+        ] {
+            let (settings, role) = read(text).unwrap();
+            settings.write(folder.path()).unwrap();
+            let tier = Settings::read_tier(folder.path()).unwrap();
+            assert_eq!((role, tier), (MemberRole::Server, MemberTier::Cold));
         }
         for wrong in [
             "server = 1",

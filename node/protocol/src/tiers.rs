@@ -1,0 +1,98 @@
+//! The members that are cold storage for the contents of files.
+//!
+//! A tier is independent of the role, so it moves no keys, and older releases ignore it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use meshwork_membership::{Member, MemberRole, Meta, NodeId};
+use meshwork_sync::{MemberTier, Terms};
+
+use super::clock::Clock;
+use super::config::roles;
+use super::node::Node;
+use super::servers::SetRole;
+
+/// The cold members of a mesh, as one node sees them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TierSurvey {
+    /// The names of the members that are marked as cold.
+    pub cold: BTreeMap<NodeId, String>,
+    /// The members that run a release without tiers. The mesh places contents as that release does
+    /// until they are upgraded.
+    pub older: BTreeSet<NodeId>,
+}
+
+/// The field of a member's metadata, and its value for a cold member.
+const TIER: &str = "tier";
+const COLD: &str = "cold";
+
+#[doc(hidden)]
+impl Node {
+    /// Assigns a tier to a member, which takes it on as soon as it hears of this.
+    pub fn set_tier(&mut self, clock: Clock, id: NodeId, tier: MemberTier) -> Result<(), SetRole> {
+        let member = self.present_members().find(|member| member.id == id);
+        let meta = &member.ok_or(SetRole::Unknown)?.meta;
+        if meta.role() == MemberRole::Ephemeral {
+            return Err(SetRole::Ephemeral);
+        }
+
+        let stores = meta.roles & roles::STORAGE != 0 && self.grants_of(id).is_none();
+        if tier == MemberTier::Cold && !stores {
+            return Err(SetRole::NoStorage);
+        }
+
+        self.replication
+            .administer()
+            .assign_tier(clock.wall_ms, id, tier)?;
+        self.after(clock.now);
+        Ok(())
+    }
+
+    /// Returns the cold members, and the members that keep the mesh from using them.
+    pub fn survey_tiers(&self) -> TierSurvey {
+        let mut survey = TierSurvey::default();
+        for member in self.present_members().filter(|it| !self.is_removed(it.id)) {
+            if self.is_cold(member) {
+                survey.cold.insert(member.id, member.meta.name.clone());
+            }
+            if member.meta.protocol() < Some(Terms::V7) {
+                survey.older.insert(member.id);
+            }
+        }
+        survey
+    }
+
+    /// Returns the zones of the cold members, once all members know tiers.
+    pub(super) fn cold_zones(&self) -> BTreeSet<String> {
+        let survey = self.survey_tiers();
+        if !survey.older.is_empty() {
+            return BTreeSet::new();
+        }
+
+        let members = self.present_members();
+        let cold = members.filter(|it| survey.cold.contains_key(&it.id));
+        super::zones::zones_of(cold)
+    }
+
+    /// A limited member publishes its metadata itself, so its word must not attract contents.
+    fn is_cold(&self, member: &Member) -> bool {
+        tier_of(&member.meta) == MemberTier::Cold && self.grants_of(member.id).is_none()
+    }
+}
+
+/// Returns the tier that a member publishes.
+pub(super) fn tier_of(meta: &Meta) -> MemberTier {
+    match meta.field(TIER) {
+        Some(COLD) => MemberTier::Cold,
+        Some(_) | None => MemberTier::Ordinary,
+    }
+}
+
+/// Publishes a tier in the metadata of this node.
+///
+/// # Panics
+/// Never: the words contain no separator of fields.
+pub fn publish_tier(meta: &mut Meta, tier: MemberTier) {
+    let word = if tier == MemberTier::Cold { COLD } else { "" };
+    meta.set_field(TIER, word).expect("letters");
+}
