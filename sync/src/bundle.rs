@@ -133,6 +133,7 @@ pub fn bundle_depth(name: &[u8]) -> Option<usize> {
     (rest.is_empty() && DIGITS.contains(&digits.len())).then(|| digits.len() - DIGITS.start())
 }
 
+/// Whether a key packs many entries of a log.
 pub fn is_bundle(key: &Key) -> bool {
     bundle_depth(key.name()).is_some()
 }

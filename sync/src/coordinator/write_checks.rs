@@ -105,7 +105,7 @@ fn check_reachable(write: &KeyChange, node: &LocalNode) -> Result<(), WriteError
     Ok(())
 }
 
-/// Checks the sizes of an own write, and the room for it. `new_bytes` is the size of its values.
+/// Checks the sizes of a drafted write, and the room for it. `new_bytes` is the size of its values.
 pub(super) fn check_drafted(
     write: &KeyChange,
     object: &Object,

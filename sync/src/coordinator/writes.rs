@@ -83,8 +83,9 @@ impl Coordinator {
         }
     }
 
-    /// Checks whether a submission would be accepted if the key had the state `object`, and changes
-    /// nothing. The upload of a leaf uses it to judge a change before the merge.
+    /// Runs the checks of the request, the size and the room for a submission to a key with the state
+    /// `object`, and changes nothing. It checks neither schemas nor quotas. The upload of a leaf uses it
+    /// to judge a change before the merge.
     pub(crate) fn precheck_submission(
         &self,
         write: &KeyChange,
@@ -298,7 +299,7 @@ fn is_put_on_current_mirror(write: &KeyChange, node: &LocalNode, cache: &Cache) 
         && cache.mirrors_currently(&write.key, node)
 }
 
-/// Merges the delta of an own write, which can no longer be refused, and queues it.
+/// Merges the delta of a drafted write, which can no longer be refused, and queues it.
 fn commit(
     write: &KeyChange,
     drafted: DraftedWrite,
@@ -331,7 +332,8 @@ fn commit(
     };
     node.merge(Arrival::new(&write.key, &delta, origin))?;
 
-    // The write counts as seen, so that it cannot return after its deletion.
+    // A node without a complete copy of the partition records the write as seen (`storage::seen`).
+    // After the handoff, the replicas can then tell a deleted write from a missing one.
     let partition = position.partition();
     node.storage
         .note_own(partition, last_counter, &mut node.io, &mut node.holdings);

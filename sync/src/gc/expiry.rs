@@ -137,7 +137,7 @@ fn expire(
     let is_linked = node.policies.keeps_all_tombstones(key.namespace());
     if needs_mark
         && (is_linked || may_lack_writes(position, unheard, node))
-        && node.may_expire(&key)
+        && node.may_mark_expiry(&key)
     {
         let next_ms = (!is_linked).then_some(until_ms + RENEWAL_WAIT_MS);
         return match has_value {

@@ -69,6 +69,7 @@ pub(crate) struct Io {
     pub(crate) ledger: Ledger,
     tasks: VecDeque<Task>,
     last_id: u64,
+    /// False while this node hands off its data to leave the mesh.
     pub(crate) takes_writes: bool,
     /// The time until which the copies on this node may lack changes that it refused because of a
     /// full disk.

@@ -65,7 +65,7 @@ impl DeltaOrigin {
     }
 
     /// The counter of the last dot that this store has drawn for the delta.
-    pub(crate) const fn own_dot(self) -> Option<u64> {
+    pub(crate) const fn own_counter(self) -> Option<u64> {
         match self {
             Self::Write { last_dot } => Some(last_dot),
             Self::Wakeup { last_dot } => last_dot,
@@ -83,6 +83,6 @@ impl DeltaOrigin {
     /// This holds for every origin except a `Write`, and the `Wakeup` of a copy that this store has
     /// written. Those two have an own dot, and count as successors of the object.
     pub(crate) const fn may_be_concurrent(self) -> bool {
-        self.own_dot().is_none()
+        self.own_counter().is_none()
     }
 }

@@ -49,7 +49,7 @@ impl LocalNode {
     /// Judges a delta against the stored object, for a caller that needs the verdict before the
     /// merge. The object must not change until [`Self::merge_accepted`].
     pub(crate) fn judge<'a>(&mut self, arrival: Arrival<'a>) -> Option<Accepted<'a>> {
-        // An own write builds on the present object, so no test could find anything.
+        // A write of this node builds on the present object, so no test could find anything.
         if matches!(arrival.origin, DeltaOrigin::Write { .. }) {
             return Some(Accepted::unchanged(arrival));
         }
@@ -75,10 +75,10 @@ impl LocalNode {
         let arrival = Arrival::new(accepted.key, &delta, accepted.origin);
 
         let reactions = Reactions::before_join(arrival, self);
-        let own_dot = arrival.origin.own_dot();
+        let own_counter = arrival.origin.own_counter();
         let joined = self
             .storage
-            .join(arrival.key, &delta, own_dot, &mut self.io);
+            .join(arrival.key, &delta, own_counter, &mut self.io);
         let applied = joined.map_err(|error| FailedMerge::of_read(error, &mut self.io))?;
         reactions.after_join(arrival, &applied, self);
 

@@ -180,7 +180,8 @@ fn is_pushed_by_non_replica(arrival: Arrival<'_>, mesh: &MeshView<'_>) -> bool {
         .is_some_and(|it| !replicas.contains(&it))
 }
 
-/// Whether a state is a tombstone that the replicas could collect again at once.
+/// Whether a state is a tombstone that the replicas could collect again at once. The caller decides
+/// whether it is stored nevertheless.
 fn is_known_deletion(
     key: &Key,
     state: &Object,

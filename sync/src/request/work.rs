@@ -96,6 +96,7 @@ impl Work {
         }
     }
 
+    /// Whether this write stores the decided value of a claim.
     pub(crate) const fn is_decision(&self) -> bool {
         matches!(
             self,

@@ -189,17 +189,19 @@ impl Storage {
     /// Joins a delta with an object, and keeps the index in step. Only the [merge](crate::merge)
     /// calls it.
     ///
-    /// `own_dot` is the counter of the delta's last dot if this store drew it.
+    /// `own_counter` is the counter of the delta's last dot if this store drew it.
     pub(crate) fn join(
         &mut self,
         key: &Key,
         delta: &Object,
-        own_dot: Option<u64>,
+        own_counter: Option<u64>,
         io: &mut Io,
     ) -> Result<Applied, ReadStore> {
         let position = key.position();
         let (store, journal) = io.disk();
-        let applied = self.objects.merge(store, journal, key, delta, own_dot)?;
+        let applied = self
+            .objects
+            .merge(store, journal, key, delta, own_counter)?;
 
         if applied.damaged {
             // The sketch of the partition is built anew.

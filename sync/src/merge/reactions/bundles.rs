@@ -1,4 +1,5 @@
-//! Reports the entries that a [bundle](crate::bundle) gains or loses, because clients watch entries.
+//! A [bundle](crate::bundle) is a key that stores many entries of an event log. This module reports the
+//! entries that it gains or loses, because clients watch entries.
 
 use meshwork_crdt::Object;
 
@@ -32,12 +33,12 @@ impl BundleEntries {
         node.has_new_bundles |= applied.changed();
 
         // A `Wakeup` may have an own dot, too, but is no new write.
-        let own_dot = if let DeltaOrigin::Write { last_dot } = arrival.origin {
+        let own_counter = if let DeltaOrigin::Write { last_dot } = arrival.origin {
             Some(last_dot)
         } else {
             None
         };
-        node.note_stored_entries(arrival.key, self.0, own_dot);
+        node.note_stored_entries(arrival.key, self.0, own_counter);
     }
 }
 
@@ -52,17 +53,17 @@ impl LocalNode {
         entry.map_or_else(Vec::new, |it| bundled_ids(key, &it.object))
     }
 
-    /// Reports the difference between earlier entries and the stored ones. `own_dot` is the counter
+    /// Reports the difference between earlier entries and the stored ones. `own_counter` is the counter
     /// of the change if this store has written it.
     pub(crate) fn note_stored_entries(
         &mut self,
         key: &Key,
         before: Vec<EntryId>,
-        own_dot: Option<u64>,
+        own_counter: Option<u64>,
     ) {
         let after = self.stored_entries(key);
         if before != after {
-            let report = Task::Entries(key.clone(), [before, after], own_dot);
+            let report = Task::Entries(key.clone(), [before, after], own_counter);
             self.io.add_task(report);
         }
     }

@@ -16,7 +16,7 @@ impl DecidedClaim {
     /// Remembers the decision before a peer's delta can overwrite it. Returns `None` if this node has
     /// nothing to guard.
     pub(super) fn before_join(arrival: Arrival<'_>, node: &mut LocalNode) -> Option<Self> {
-        // The coordinator has checked an own write already.
+        // The coordinator has checked a write of this node already.
         if !arrival.origin.may_be_concurrent() {
             return None;
         }

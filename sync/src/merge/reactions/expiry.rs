@@ -14,7 +14,7 @@ pub(super) struct ExpiredKey;
 
 impl ExpiredKey {
     pub(super) fn before_join(arrival: Arrival<'_>, node: &LocalNode) -> Option<Self> {
-        // An own write deletes the expired values itself.
+        // A write of this node deletes the expired values itself.
         let brings_value = arrival.origin.may_be_concurrent() && arrival.delta.has_value();
         (brings_value && is_expired(arrival.key, node)).then_some(Self)
     }
@@ -22,18 +22,18 @@ impl ExpiredKey {
     pub(super) fn after_join(self, arrival: Arrival<'_>, node: &mut LocalNode) {
         // The delta has moved the deadline, so the expired values would be shown beside its own.
         let is_revived = !is_expired(arrival.key, node);
-        if is_revived && node.may_expire(arrival.key) {
+        if is_revived && node.may_mark_expiry(arrival.key) {
             node.io.add_task(Task::Expire(arrival.key.clone()));
         }
     }
 }
 
 impl LocalNode {
-    /// Whether this node may delete the expired writes of a key by itself.
+    /// Whether this node may write a marked deletion for the expired writes of a key.
     ///
     /// Such a deletion has a *mark*, which lists the deleted dots. A node with a concurrent renewal of
     /// the key can then write their values again.
-    pub(crate) fn may_expire(&self, key: &Key) -> bool {
+    pub(crate) fn may_mark_expiry(&self, key: &Key) -> bool {
         let replicas = self.holdings.replicas(&key.position());
         let is_writing_replica = replicas.contains(&self.io.me) && self.io.takes_writes;
 

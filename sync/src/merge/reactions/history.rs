@@ -19,7 +19,8 @@ pub(super) fn before_join(
 ) -> EarlierState {
     let Arrival { key, delta, .. } = arrival;
 
-    // An entry leaves its bundle before it is deleted, and has a history of its own.
+    // A bundle packs many log entries into one key. A log entry leaves its bundle before it is deleted,
+    // and has a history of its own.
     if !node.policies.keeps_history(key) || is_bundle(key) {
         return EarlierState::Dropped;
     }

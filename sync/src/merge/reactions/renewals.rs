@@ -144,7 +144,7 @@ fn parts_of_marked_expiry(
     missed_parts(object, delta, Some(writer), node.io.day_ms())
 }
 
-/// Whether a delta without a mark may be an expiry that has missed a renewal. Such an expiry looks like
+/// Whether a delta may delete renewed parts that no mark lists. An expiry without a mark looks like
 /// an ordinary removal, so this test errs on the side of keeping the state.
 fn may_lose_unmarked_parts(arrival: Arrival<'_>, object: &Object, node: &LocalNode) -> bool {
     let io = &node.io;
