@@ -13,6 +13,7 @@ mod id;
 mod kept;
 pub(crate) mod lent;
 mod part;
+pub(crate) mod passing;
 mod pieces;
 pub(crate) mod plan;
 mod ranges;

@@ -257,11 +257,7 @@ impl ContentStore {
             return id.bytes;
         }
         let found = self.find(id).ok().flatten();
-        let present = found.map(|found| found.present()).unwrap_or_default();
-        present
-            .iter()
-            .map(|groups| id.shape().bytes_of(&groups))
-            .sum()
+        found.map_or(0, |it| it.present_bytes())
     }
 
     /// Returns when a content was last used on this node.
@@ -375,6 +371,16 @@ impl ContentStore {
     /// Replaces this note.
     pub fn write_verified(&self, note: &[u8]) -> io::Result<()> {
         self.disk.write(&self.folder.join(VERIFIED), note)
+    }
+
+    /// Returns the note that lists the cached contents, or `None` if there is none.
+    pub fn read_cached(&self) -> io::Result<Option<Vec<u8>>> {
+        self.disk.read(&self.folder.join(CACHED))
+    }
+
+    /// Replaces this note.
+    pub fn write_cached(&self, note: &[u8]) -> io::Result<()> {
+        self.disk.write(&self.folder.join(CACHED), note)
     }
 
     pub(super) fn shared_flush(&self) -> Option<Arc<SharedFlush>> {
@@ -528,6 +534,8 @@ fn listed(path: &Path) -> Option<ListedContent> {
 const NEW: &str = "new";
 /// The file that says which contents are verified next.
 const VERIFIED: &str = "verified";
+/// The file that lists the contents which this node has not promised to keep.
+const CACHED: &str = "cached";
 /// The free space that contents leave to the records of the node. It is more than the store needs
 /// to accept writes, so that a full disk refuses files first.
 const RESERVE_BYTES: u64 = 128 << 20;

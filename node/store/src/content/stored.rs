@@ -25,7 +25,8 @@ pub struct StoredContent {
     id: ContentId,
     shape: TreeShape,
     files: OpenContent,
-    /// Whether the bytes are in a [file of a user](super::lent). The store then has no files.
+    /// Whether the bytes are in a [file of a user](super::lent) or in [memory](super::passing). The
+    /// store then has no files.
     is_lent: bool,
     state: Locked<ContentState>,
     /// Held during a flush, because a later map must not be replaced by an earlier one.
@@ -151,6 +152,29 @@ impl StoredContent {
         self.progress
             .send_modify(|known| known.groups = present.count());
         Ok(())
+    }
+
+    /// Marks some groups as missing, because they leave the memory.
+    pub(super) fn forget(&self, groups: Range<u64>) {
+        let present = &mut self.state.lock().present;
+        present.remove(groups);
+        self.progress
+            .send_modify(|known| known.groups = present.count());
+    }
+
+    /// Whether the bytes are in the folder of the store, and take its room.
+    pub const fn is_in_store(&self) -> bool {
+        !self.is_lent
+    }
+
+    /// Returns the size of the groups that this node has.
+    pub fn present_bytes(&self) -> u64 {
+        let state = self.state.lock();
+        state
+            .present
+            .iter()
+            .map(|it| self.shape.bytes_of(&it))
+            .sum()
     }
 
     pub const fn id(&self) -> ContentId {

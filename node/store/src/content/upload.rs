@@ -257,9 +257,32 @@ impl NewContent {
         }
         if self.fresh.len() as u64 >= FLUSH_GROUPS * HASH_BYTES {
             self.flush()?;
-            self.store.check_room(FLUSH_GROUPS * GROUP_BYTES)?;
+            if self.running.is_none() {
+                self.store.check_room(FLUSH_GROUPS * GROUP_BYTES)?;
+            }
         }
         Ok(())
+    }
+
+    /// Returns received bytes from the beginning of a group on, up to 256 KiB.
+    pub fn read_back(&self, position: u64) -> io::Result<Vec<u8>> {
+        let first = position / GROUP_BYTES;
+        match self.groups().saturating_sub(first).min(READ_BACK_GROUPS) {
+            0 => Ok(self.rest.clone()),
+            count => self.data.read(Piece::group(first), count * GROUP_BYTES),
+        }
+    }
+
+    /// Deletes the received bytes, also if the upload has a name.
+    pub fn discard(self) -> io::Result<()> {
+        let Self {
+            data,
+            hashes,
+            files,
+            ..
+        } = self;
+        drop((data, hashes));
+        files.remove()
     }
 
     /// Makes the complete groups durable, so that a later request can continue the upload.
@@ -405,6 +428,7 @@ pub(super) const CACHED_BYTES: u64 = 1 << 30;
 /// The number of bytes of a user's file that are copied in one step.
 /// File systems share only blocks of a few KiB and more.
 const SHARED_BYTES: u64 = 8 << 20;
+const READ_BACK_GROUPS: u64 = 16;
 /// The number of steps by which the copy may precede its hashes.
 const STEPS_AHEAD: usize = 8;
 /// The beginning of the names of uploads that can be continued.
