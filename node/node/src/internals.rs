@@ -18,6 +18,7 @@ pub mod admin {
     pub use crate::admin::old_members::EnforcedSetting;
     pub use crate::admin::renewals::describe_late_renewals;
     pub use crate::admin::rollback::{audit_progress, begin_audit, describe_rollback};
+    pub use crate::admin::room::{is_cold, own_usage};
     pub use crate::admin::zones::{plan_failover, remove_zones, zone_backlogs, zone_risks};
 }
 
@@ -71,7 +72,9 @@ pub mod files {
     pub use crate::files::permission::may_write_value;
     pub use crate::files::references::{HeldReferences, is_file_cut_off, new_reference};
     pub use crate::files::rewind::{FileRewind, history_period, rewind_of};
-    pub use crate::files::upload::{FileUpload, ReceivedFile, discard_uploads, unfinished_uploads};
+    pub use crate::files::upload::{
+        FileUpload, ReceivedFile, RelayedContent, discard_uploads, unfinished_uploads,
+    };
     pub use meshwork_store::internals::UnfinishedUpload;
 }
 
@@ -90,11 +93,14 @@ pub mod fleet {
 }
 
 pub mod holders {
+    pub use crate::holders::ledger::{CacheNote, RoomLedger};
     pub use crate::holders::map::{COPIES, HolderMap, HolderSeat, MapChange};
     pub use crate::holders::need::{ReadReferences, may_need, read_references, retire};
     pub use crate::holders::plan::{
         CareResult, ContentNeed, HeldPart, HolderAim, HolderOutput, HolderPlan,
     };
+    pub use crate::holders::space::SpaceLimits;
+    pub use crate::transfer::{Admission, Newcomer};
 }
 
 pub mod keys {
@@ -207,12 +213,13 @@ pub mod strong {
 }
 
 pub mod transfer {
+    pub use crate::transfer::SpaceGrant;
     pub use crate::transfer::figures::DeletedContent;
     pub use crate::transfer::loans::{ContentArrival, ContentLender, ContentLoans, LENT_BYTES_MAX};
     pub use crate::transfer::message::{KeepAnswer, KeepWish, WrittenReference};
     pub use crate::transfer::safety::UnsafeContents;
     pub use crate::transfer::traffic::ContentTraffic;
-    pub use crate::transfer::{ContentPlaces, Contents};
+    pub use crate::transfer::{Admission, ContentPlaces, Contents, Newcomer};
 }
 
 pub mod values {

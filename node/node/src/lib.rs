@@ -78,6 +78,7 @@ pub use meshwork_base::byte_size::{ByteSize, ParseByteSize};
 pub use meshwork_base::text::{DecodeText, decode_text};
 // The signatures of this crate contain these types. With the re-exports, a program can name the
 // types without a dependency on other crates of Meshwork.
+pub use admin::room::{MemberSpace, RoomReport};
 #[doc(inline)]
 pub use meshwork_crdt::{
     ApplyOp, CausalContext, Draft, EditText, Kind, Merges, Object, Op, ReplicaId, Text,
@@ -106,6 +107,8 @@ pub use setup::settings::{
 pub use start::blocking::{BlockingMesh, JoinAndStart, OtherProcess};
 pub use start::builder::{Builder, StartMesh};
 pub use strong::once::{OnceBegun, OnceMemory, OnceTurn};
+pub use transfer::figures::RoomUsage;
+pub use transfer::members::ContentTier;
 #[doc(hidden)]
 pub use values::editing_traces as traces;
 pub use values::history::{PresentValue, UndeleteError, Undeleted, WantedVersion};

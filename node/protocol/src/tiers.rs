@@ -81,7 +81,8 @@ impl Node {
 }
 
 /// Returns the tier that a member publishes.
-pub(super) fn tier_of(meta: &Meta) -> MemberTier {
+#[must_use]
+pub fn tier_of(meta: &Meta) -> MemberTier {
     match meta.field(TIER) {
         Some(COLD) => MemberTier::Cold,
         Some(_) | None => MemberTier::Ordinary,

@@ -242,7 +242,9 @@ impl From<FileError> for DoorFailure {
             FileError::NotAFile => Self::conflict("not_a_file", error),
             FileError::LaterRelease => Self::conflict("later_release", error),
             FileError::Changed => Self::new(FailureClass::Unmet, "not_as_expected", error),
-            FileError::Unreachable => Self::unavailable("content_unreachable", error),
+            FileError::Unreachable | FileError::ColdStorageAway { .. } => {
+                Self::unavailable("content_unreachable", error)
+            }
             FileError::Full { .. } => Self::full("disk_full", error),
             FileError::TooLarge => Self::too_large(error),
             FileError::OtherOffset { .. } => Self::conflict("other_offset", error),

@@ -22,16 +22,16 @@ use super::{output, span};
 #[command(after_help = "\
 The node gives its keys and files to the other members, lets another node vote in its place, says \
 goodbye and stops. Until then Ctrl-C cancels, and the node stays a member. If the time runs out first, the \
-remaining data stays in the data folder, and the exit code is 5. On a terminal the command asks \
+remaining data stays in the data folder, and the exit code is 5. Cold storage stays a member while it has the only copy of a file. On a terminal the command asks \
 for confirmation. To stop a node for a while, press Ctrl-C where `meshwork up` runs.
 
 Examples:
   meshwork leave
   meshwork leave --patience 10m --yes")]
 pub(crate) struct LeaveArgs {
-    /// How long to wait until other members have the data
-    #[arg(long, default_value = "30s", value_parser = span::parse, value_name = "TIME", allow_hyphen_values = true)]
-    patience: Duration,
+    /// How long to wait until other members have the data; by default 30s, or 24h on cold storage
+    #[arg(long, value_parser = span::parse, value_name = "TIME", allow_hyphen_values = true)]
+    patience: Option<Duration>,
     /// Leave without asking for confirmation
     #[arg(long, short)]
     yes: bool,
@@ -50,9 +50,13 @@ pub(super) enum Heirs {
     None,
 }
 
+const PATIENCE: Duration = Duration::from_secs(30);
+const COLD_PATIENCE: Duration = Duration::from_hours(24);
+const COLD_STAYS: &str = "cold storage stays until other members have all its files: add a machine with room (`meshwork join --cold`), and repeat this command. `--patience 0s` leaves without the files";
+
 pub(crate) fn run(folder: &Path, args: &LeaveArgs) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
-    let report: NodeReport = door.get("status")?;
+    let report: NodeReport = door.get("status?room=1")?;
     super::losses::warn_of_removal(&report, &report.id);
     if let Some(warning) = super::last_majority::warning_of_leave(&report.status) {
         output::note(warning);
@@ -66,10 +70,13 @@ pub(crate) fn run(folder: &Path, args: &LeaveArgs) -> Result<(), Failure> {
         output::note("cancelled: the node stays in the mesh");
         return Ok(());
     }
+    let mut spaces = report.room.iter().flat_map(|it| &it.members);
+    let is_cold = spaces.any(|it| it.cold && it.id == report.id);
+    let usual = if is_cold { COLD_PATIENCE } else { PATIENCE };
     // Without other members there is no handoff to wait for.
     let patience = match heirs {
         Heirs::None => Duration::ZERO,
-        Heirs::Some | Heirs::Away => args.patience,
+        Heirs::Some | Heirs::Away => args.patience.unwrap_or(usual),
     };
     if heirs == Heirs::Some {
         output::person("handing data over to other members; Ctrl-C cancels");
@@ -77,7 +84,11 @@ pub(crate) fn run(folder: &Path, args: &LeaveArgs) -> Result<(), Failure> {
     stay_when_asked(folder)?;
     let body = json!({"patience_s": patience.as_secs()});
     let path = ApiPath::from("leave").patient(patience);
-    let answer: WithJson<NodeLeft> = door.post(path, &body)?;
+    let explain = |failure: Failure| match is_cold {
+        true => failure.hint(COLD_STAYS),
+        false => failure,
+    };
+    let answer: WithJson<NodeLeft> = door.post(path, &body).map_err(explain)?;
     let handed_over = answer.handed_over;
     if args.json {
         output::json(&answer)?;

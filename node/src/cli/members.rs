@@ -48,7 +48,7 @@ enum MembersCommand {
     Remove(RemoveArgs),
     /// Restrict which keys a machine may read and write
     Limit(LimitArgs),
-    /// Mark a machine as a server, which stays on and gets the keys first
+    /// Mark a machine as a server, which stays on and gets the keys first, or as cold storage
     Role(RoleArgs),
 }
 
@@ -58,15 +58,19 @@ One server stores every key. With three servers, other members store only their 
 so they can sleep at any time. The role overrides `server` in the settings of the machine. Keep the \
 other members running until `meshwork sync` succeeds on them and on the new server.
 
+Cold storage gets the content of every file, and may sleep. Servers then keep the most used contents. \
+A server that is marked as cold stays a server, and `member` ends both.
+
 Examples:
   meshwork members role cellar server
+  meshwork members role nas cold
   meshwork members role cellar member")]
 struct RoleArgs {
     /// Its name, its id, or the first digits of its id
     #[arg(value_name = "NODE")]
     node: String,
     /// Its new role
-    #[arg(value_parser = ["server", "member"])]
+    #[arg(value_parser = ["server", "member", "cold"])]
     role: String,
     /// Print the member as JSON
     #[arg(long)]
@@ -186,10 +190,13 @@ fn role(folder: &Path, args: &RoleArgs) -> Result<(), Failure> {
         .find(&named.id)
         .is_ok_and(|it| it.state == "alive");
     let when = if runs { "" } else { " when it is online again" };
+    let duty = match args.role.as_str() {
+        "cold" => "cold storage".to_owned(),
+        role => format!("a {role}"),
+    };
     output::line(format_args!(
-        "{} becomes a {}{when}. `meshwork status` shows the progress.",
-        output::one_line(&named.name),
-        args.role
+        "{} becomes {duty}{when}. `meshwork status` shows the progress.",
+        output::one_line(&named.name)
     ))
 }
 

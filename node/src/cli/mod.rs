@@ -78,6 +78,7 @@ pub(crate) mod query;
 pub(crate) mod queue;
 pub(crate) mod quota;
 pub(crate) mod receipts;
+mod room;
 pub(crate) mod saga;
 pub(crate) mod saga_run;
 pub(crate) mod schedule;

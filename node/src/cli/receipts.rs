@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use indicatif::HumanBytes;
+use meshwork::internals::doors::answers::files::FileTier;
 use meshwork::internals::doors::answers::members::{DeliveryStatus, ReplicaState};
 use meshwork::internals::doors::answers::vectors::KeyCopies;
 use meshwork_sync::Key;
@@ -114,7 +115,7 @@ pub(crate) fn sync(folder: &Path, args: &SyncArgs) -> Result<(), Failure> {
             .hint("the node is still sending: allow more time, as with `--wait 10m`")),
         false if answer.files.is_some() && answer.waits_for.iter().any(|it| it.connected) => {
             Err(Failure::new(Exit::Unavailable, waiting(&answer))
-                .hint("allow more time, or give the server more room, as with `meshwork up --room 2T`"))
+                .hint("allow more time, wake the cold storage if there is one, or raise `room` in the settings.toml of the server"))
         }
         false => Err(Failure::new(Exit::Unavailable, waiting(&answer))
             .hint("no data is lost: the changes stay on this node, and are sent when those members are online")),
@@ -159,6 +160,17 @@ fn state(member: &ReplicaState) -> String {
     }
 }
 
+/// Names the tier of a file, and the members with its content.
+fn tier_line(content: &FileTier) -> String {
+    let copies = content.copies.iter();
+    let copies = Vec::from_iter(copies.map(|it| format!("{} ({})", it.name, it.tier.name())));
+    let places = match copies.is_empty() {
+        true => "no member that is online".to_owned(),
+        false => output::one_line(&copies.join(", ")),
+    };
+    format!("the content is {}, on {places}", content.tier.name())
+}
+
 pub(crate) fn locate(folder: &Path, args: &WhereArgs) -> Result<(), Failure> {
     let path = ApiPath::of("where", &args.key).within(args.timeout);
     let copies: WithJson<KeyCopies> = NodeClient::open(folder)?.get(path)?;
@@ -200,6 +212,9 @@ pub(crate) fn locate(folder: &Path, args: &WhereArgs) -> Result<(), Failure> {
         ]);
     }
     output::line(output::spaced(table))?;
+    if let Some(content) = &copies.content {
+        output::line(tier_line(content))?;
+    }
     let has = answer.replicas.len() + answer.keepers.len();
     if let Some(wanted) = answer.copies.filter(|wanted| has < usize::from(*wanted)) {
         output::note(format_args!(

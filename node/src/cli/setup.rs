@@ -10,7 +10,7 @@ use meshwork::errors::KeyFile;
 use meshwork::internals::admission::{KeyPurpose, RefuseTicket, Ticket};
 use meshwork::internals::net::{Address, JoinMesh};
 use meshwork::setup::{self, Member, SetUp, SetupOptions};
-use meshwork::{MemberRole, StoreEngine};
+use meshwork::{MemberRole, MemberTier, StoreEngine};
 use serde_json::json;
 
 use super::backup::ShownProgress;
@@ -103,6 +103,9 @@ struct NodeArgs {
     /// This machine stays on: store the keys on it first, so that they are readable while laptops sleep
     #[arg(long)]
     server: bool,
+    /// This machine is cold storage: it gets the content of every file, and may sleep
+    #[arg(long)]
+    cold: bool,
     /// Let this node vote on strong keys and locks: for machines that are always on
     #[arg(long)]
     voter: bool,
@@ -208,8 +211,8 @@ pub(crate) fn join(folder: &Path, args: &JoinArgs) -> Result<(), Failure> {
         Failure::from_error(Exit::Usage, &error)
             .hint("copy the whole line that `meshwork invite` printed, from `meshwork:` to its end")
     })?;
-    if ticket.is_ephemeral() && (args.node.server || args.node.voter) {
-        let message = "this ticket is for an ephemeral member, which cannot be a server or voter";
+    if ticket.is_ephemeral() && (args.node.server || args.node.voter || args.node.cold) {
+        let message = "this ticket is for an ephemeral member, which cannot be a server or voter, or cold storage";
         return Err(Failure::new(Exit::Usage, message)
             .hint("get another ticket: `meshwork invite`, without --ephemeral"));
     }
@@ -310,6 +313,10 @@ impl NodeArgs {
         if self.server {
             let written = member.settings.write_with_role(folder, MemberRole::Server);
             written.map_err(|error| Failure::from(error).hint("the node is set up, but is no server yet: set `server = true` in its settings.toml"))?;
+        }
+        if self.cold {
+            let written = member.settings.write_with_tier(folder, MemberTier::Cold);
+            written.map_err(|error| Failure::from(error).hint("the node is set up, but is no cold storage yet: set `cold = true` in its settings.toml"))?;
         }
         Ok(())
     }

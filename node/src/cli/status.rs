@@ -30,6 +30,11 @@ One row for each member:
               with the round-trip time and the rates of the latest transfers; idle: with more than
               32 members, unused links are closed
 
+A mesh with files has a second table:
+  kept, free  the used and the free part of the member's room for required copies
+  cached      its further copies, of which it deletes the least used first
+  warm reads  the share of the reads since its start for which it had the content
+
 Examples:
   meshwork status
   meshwork status --json | jq '.status.members[] | select(.state != \"alive\").name'")]
@@ -40,7 +45,7 @@ pub(crate) struct StatusArgs {
 }
 
 pub(crate) fn run(folder: &Path, args: &StatusArgs) -> Result<(), Failure> {
-    let answer: WithJson<NodeReport> = NodeClient::open(folder)?.get("status")?;
+    let answer: WithJson<NodeReport> = NodeClient::open(folder)?.get("status?room=1")?;
     if args.json {
         return output::json(&answer);
     }
@@ -70,6 +75,7 @@ pub(crate) fn run(folder: &Path, args: &StatusArgs) -> Result<(), Failure> {
         output::line(format_args!("HANGING: {}", output::one_line(&part.text)))?;
     }
     super::files_uploads::print_summary(folder)?;
+    answer.room.iter().try_for_each(super::room::print)?;
     neighbours(&answer)?;
     for report in answer.rollback.iter().chain(&answer.late_renewals) {
         output::line(output::one_line(report))?;

@@ -406,6 +406,17 @@ fn awaited(folder: &FolderStatus) -> String {
     }
 }
 
+/// Names the losses that the files survive, on a node without room for a second copy of them.
+fn protection(folder: &FolderStatus) -> String {
+    let survival = match folder.state == SyncState::Synced {
+        true => "Files that other members have survive the loss of this machine",
+        false => "Until another member has a file, it survives no loss of this disk",
+    };
+    format!(
+        "the node has no room for a second copy of new files. {survival}. A version can be restored only if another member has fetched it before the next change"
+    )
+}
+
 /// Returns the further lines about a folder.
 fn details(folder: &FolderStatus) -> Vec<String> {
     let mut lines = Vec::new();
@@ -427,6 +438,9 @@ fn details(folder: &FolderStatus) -> Vec<String> {
         lines.push(format!(
             "  the system does not report all changes here: the node polls every {seconds} s"
         ));
+    }
+    if folder.without_copies && folder.files > 0 {
+        lines.push(format!("  {}", protection(folder)));
     }
     if folder.restored {
         lines.push(format!("  {RESTORE_NOTICED}"));

@@ -17,6 +17,7 @@ use meshwork_folder::{
 };
 use meshwork_node::FileError;
 use meshwork_node::internals::files::{FileRule, is_of_desktop};
+use meshwork_node::internals::transfer::LENT_BYTES_MAX;
 use meshwork_store::content::PinnedContent;
 
 use super::content::{id_of, is_short};
@@ -281,11 +282,14 @@ impl FolderHost for OpenFolder {
 
     fn record_all(&self, records: Vec<FolderRecord>) -> Result<(), SyncFailure> {
         let mut received = Vec::new();
+        let mut sent = Vec::new();
         for record in &records {
             if let FolderRecord::Agreed(file) = record {
                 self.complete(file);
                 if self.is_received(file) {
                     received.push((file.name.clone(), file.content));
+                } else if self.is_sent(file) {
+                    sent.push(id_of(&file.content));
                 }
             }
         }
@@ -294,6 +298,12 @@ impl FolderHost for OpenFolder {
         self.append(records)?;
         for (name, content) in received {
             self.deliver(&name, content);
+        }
+        for id in sent {
+            let contents = self.contents()?;
+            if !contents.store().has_whole(id) {
+                self.runtime.block_on(contents.protect_lent(id));
+            }
         }
         Ok(())
     }
@@ -408,6 +418,12 @@ impl OpenFolder {
         is_placed.is_some_and(|it| it.content == file.content) && can_supply(file)
     }
 
+    /// Whether a record ends the write of a version with a long content.
+    fn is_sent(&self, file: &AgreedFile) -> bool {
+        let slot = self.disk.rules.slot(&file.path);
+        self.state.lock().records.sending.contains_key(&slot) && can_supply(file)
+    }
+
     /// Removes the empty directories above a path, unless they have a marker.
     fn remove_empty_parents(&self, path: &FolderPath) {
         self.folder.remove_empty_parents(path, |directory| {
@@ -501,7 +517,7 @@ impl OpenFolder {
             || contents.places(&[id]).await.iter().any(|it| it.others > 0))
     }
 
-    /// Reads a file. If its content is not in the mesh yet, this node takes a copy of it.
+    /// Reads a file. If its content is not in the mesh yet, this node takes a copy if it has room.
     fn read_content(&self, source: &mut File, file: &DiskFile) -> Result<Content, SyncFailure> {
         let known: Vec<Content> = {
             let state = self.state.lock();
@@ -524,14 +540,41 @@ impl OpenFolder {
         {
             return self.hash(source, file);
         }
-        let pinned = self.store_copy(source, file.facts.bytes)?;
-        let id = pinned.id();
-        let content = Content {
-            hash: id.root,
-            bytes: id.bytes,
+
+        let pinned = self.copy_if_room(source, file.facts.bytes)?;
+        let content = match pinned.as_ref().map(PinnedContent::id) {
+            Some(id) => Content {
+                hash: id.root,
+                bytes: id.bytes,
+            },
+            None => self.hash(source, file)?,
         };
         self.pinned.lock().insert(content, pinned);
         Ok(content)
+    }
+
+    /// Copies a file into the store. Returns `None` if the node has no room, so that the folder has to
+    /// lend the file instead.
+    pub(super) fn copy_if_room(
+        &self,
+        source: &File,
+        bytes: u64,
+    ) -> Result<Option<PinnedContent>, SyncFailure> {
+        let contents = self.contents()?;
+        let grant = self.runtime.block_on(contents.admit_copy(bytes));
+        if grant.is_none() && bytes <= LENT_BYTES_MAX {
+            self.state.lock().lacks_room = true;
+            return Ok(None);
+        }
+
+        let pinned = self.store_copy(source, bytes)?;
+        self.runtime
+            .block_on(contents.note_uploaded(pinned.id(), grant));
+
+        // Files without a copy may still wait for other members.
+        let mut state = self.state.lock();
+        state.lacks_room &= !state.undelivered.is_empty();
+        Ok(Some(pinned))
     }
 
     /// Copies a file of this length into the store of the node.

@@ -51,8 +51,9 @@ pub(super) struct OpenFolder {
     pub(super) ignore: RwLock<Arc<IgnoreRules>>,
     /// Locked for this process. Its time shows that of the disk.
     pub(super) lock: File,
-    /// Contents that this node has read, and that no file in the mesh refers to yet.
-    pub(super) pinned: Locked<BTreeMap<Content, PinnedContent>>,
+    /// Contents that this node has read, and that no file in the mesh refers to yet. Those without a
+    /// pin have no copy in the store.
+    pub(super) pinned: Locked<BTreeMap<Content, Option<PinnedContent>>>,
     /// Notified after each write to the mesh.
     pub(super) written: Notify,
     /// The number of the last file on its way into the folder.

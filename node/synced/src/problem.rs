@@ -173,7 +173,18 @@ impl From<io::Error> for SyncFailure {
     }
 }
 
+/// The beginning of the message of each failure that [is unreachable](SyncFailure::is_unreachable).
+pub(super) const NO_HOLDER: &str = "no reachable member has the content of this file";
+
 impl SyncFailure {
+    /// Whether the content of the file is on no member that is online.
+    pub(super) const fn is_unreachable(&self) -> bool {
+        matches!(
+            self,
+            Self::File(FileError::Unreachable | FileError::ColdStorageAway { .. })
+        )
+    }
+
     /// Whether a version may have reached the mesh although its write has failed.
     pub(super) const fn may_have_written(&self) -> bool {
         matches!(self, Self::File(FileError::Write(_)) | Self::Interrupted)

@@ -9,7 +9,6 @@ use futures::future::OptionFuture;
 use meshwork_base::platform::{OpenWriters, disk_time};
 use meshwork_crdt::ReplicaId;
 use meshwork_folder::{FolderAge, FolderPath, FolderPlan, FolderRecord, Step};
-use meshwork_node::FileError;
 use meshwork_node::internals::admin::follow_erasures;
 use meshwork_store::file_value::INLINE_BYTES_MAX;
 use notify::RecommendedWatcher;
@@ -27,7 +26,7 @@ use super::follow::MeshFollower;
 use super::hints::ChangeHints;
 use super::open::OpenFolder;
 use super::planning::Planning;
-use super::problem::{FolderFailure, SyncFailure};
+use super::problem::{FolderFailure, NO_HOLDER, SyncFailure};
 use super::queue::{StepQueue, StepResult};
 use super::requests::{FolderRequest, FolderRequests, wish};
 use super::state::ScannedPart;
@@ -465,10 +464,9 @@ impl FolderRunner {
             let places = plan.steps.iter().flat_map(Step::places);
             let planned: BTreeSet<&FolderPath> = places.collect();
             // The next attempt may take hours, and reports an unreachable content again by itself.
-            let unreachable = FileError::Unreachable.to_string();
             state.failed.retain(|path, reason| {
                 let rests = || self.queue.rests(&self.folder.disk.rules.slot(path), now);
-                planned.contains(path) && (*reason != unreachable || rests())
+                planned.contains(path) && (!reason.starts_with(NO_HOLDER) || rests())
             });
         }
         drop(state);
@@ -513,7 +511,7 @@ impl FolderRunner {
                 state.failed.insert(ended.path, failure.to_string());
                 match failure == SyncFailure::InUse {
                     true => StepResult::InUse,
-                    false if failure == FileError::Unreachable.into() => StepResult::Unreachable,
+                    false if failure.is_unreachable() => StepResult::Unreachable,
                     false => StepResult::Failed,
                 }
             }

@@ -96,8 +96,8 @@ impl OpenFolder {
         self.written.notify_one();
     }
 
-    /// Returns a version for the mesh. Its content is on this node, or another file in the mesh
-    /// refers to it.
+    /// Returns a version for the mesh. Its content is in the store or in this folder, or another file
+    /// in the mesh refers to it.
     async fn version_of(
         &self,
         entry: &FileEntry,
@@ -115,8 +115,12 @@ impl OpenFolder {
             content_type,
         };
         let pinned = self.pinned.lock().remove(&new.content);
-        if let Some(pinned) = pinned {
-            return Ok(entry.version(ReceivedFile::Stored(pinned), &properties));
+        match pinned {
+            Some(Some(pinned)) => {
+                return Ok(entry.version(ReceivedFile::Stored(pinned), &properties));
+            }
+            Some(None) => return Ok(entry.version_with(id_of(&new.content), &properties)),
+            None => {}
         }
         let old = new.instead_of.as_ref().map(|old| &old.name);
         for name in old.into_iter().chain([&new.name]) {

@@ -61,6 +61,8 @@ pub(super) struct FolderState {
     pub(super) undelivered: BTreeSet<(FolderPath, Content)>,
     /// The bytes of these contents that a safe place had at the last check.
     pub(super) partly_delivered_bytes: u64,
+    /// Whether the node had no room for the copies of the latest files, so that the folder lends them.
+    pub(super) lacks_room: bool,
     pub(super) doubted: DoubtedContents,
     /// Whether the mesh has lost a version that the session of the folder has seen.
     pub(super) is_mesh_behind: bool,

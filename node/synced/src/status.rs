@@ -59,6 +59,10 @@ pub struct FolderStatus {
     /// `(offline)` or `(no room)` if that applies. Absent if any member will do.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits_for: Vec<String>,
+    /// Whether the node had no room for a second copy of the latest files. Other members fetch them from
+    /// the folder, and a version that is replaced before that is lost.
+    #[serde(default)]
+    pub without_copies: bool,
     /// Whether the node has found a restored backup within the last day, and has kept the newer files.
     #[serde(default)]
     pub restored: bool,
@@ -149,6 +153,7 @@ impl FolderStatus {
             undelivered: false,
             undelivered_bytes: 0,
             waits_for: Vec::new(),
+            without_copies: false,
             restored: false,
             deleted: None,
             conflicts: Vec::new(),
@@ -202,6 +207,7 @@ impl FolderStatus {
             left: state.progress.files as u64,
             left_bytes: state.progress.bytes - arrived_bytes(&state),
             watched: state.is_watched,
+            without_copies: state.lacks_room,
             restored: state
                 .restored_at
                 .is_some_and(|at| at.elapsed().is_ok_and(|past| past < RESTORE_SHOWN)),

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use meshwork_folder::{AgreedFile, FileForm, FolderPath, FolderRecords};
 use meshwork_membership::NodeId;
 use meshwork_node::internals::mesh::{OtherMembers, other_members, wake_link};
-use meshwork_node::internals::transfer::{KeepAnswer, KeepWish};
+use meshwork_node::internals::transfer::KeepWish;
 use meshwork_store::content::ContentId;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -243,10 +243,10 @@ impl OpenFolder {
             let mut answers = answers.into_iter().flatten();
             for (id, _) in wishes {
                 let presence = match answers.next() {
-                    Some(KeepAnswer::Keeps) if contents.is_safe_on(*holder) => {
+                    Some(answer) if answer.has_content() && contents.is_safe_on(*holder) => {
                         ContentPresence::Confirmed
                     }
-                    Some(KeepAnswer::Keeps) => ContentPresence::Elsewhere,
+                    Some(answer) if answer.has_content() => ContentPresence::Elsewhere,
                     Some(_) => ContentPresence::Missing,
                     None => ContentPresence::Unknown,
                 };
@@ -266,7 +266,7 @@ impl OpenFolder {
         Ok(found)
     }
 
-    /// Copies a file into the store unless its content is there, and lets other members fetch it.
+    /// Lets other members fetch the content of a file, from a copy in the store if there is room.
     fn supply(&self, file: &AgreedFile) -> Result<(), SyncFailure> {
         let current = || {
             let read = self.wait(self.value_of(&file.name, &file.content));
@@ -276,10 +276,13 @@ impl OpenFolder {
             return Ok(());
         }
         let pinned = match self.pin_stored(&file.content)? {
-            Some(pinned) => pinned,
-            None => self.store_copy(&self.folder.open_file(&file.path)?, file.content.bytes)?,
+            Some(pinned) => Some(pinned),
+            None => self.copy_if_room(&self.folder.open_file(&file.path)?, file.content.bytes)?,
         };
-        if pinned.id() != id_of(&file.content) {
+        if pinned
+            .as_ref()
+            .is_some_and(|it| it.id() != id_of(&file.content))
+        {
             return Err(SyncFailure::Changed);
         }
         // The version may have been deleted during the copy.

@@ -37,7 +37,7 @@ fn deletions_free_a_disk_that_another_program_has_filled() {
 }
 
 #[test]
-fn a_file_without_room_is_refused_before_it_is_fetched() {
+fn a_file_without_room_passes_through_to_its_reader() {
     if !run_on_small_disk("child_gets_a_large_file", 224) {
         eprintln!("{SKIPPED}");
     }
@@ -117,8 +117,9 @@ fn child_gets_a_large_file() {
         let list = two.run(&["files", "ls", "films/"]);
         (!list.stdout.is_empty()).then_some(())
     });
-    let (_, said) = two.fails(&["files", "get", "films/film", "-o", "-"]);
-    assert!(said.contains("has room for"), "{said}");
+    let read = two.run(&["files", "get", "films/film", "-o", "-"]);
+    assert!(read.status.success() && read.stdout == vec![7; 56 << 20]);
+    two.ok(&["put", "notes/after", "stored"]);
 }
 
 /// Not a test by itself: it needs the small disk.

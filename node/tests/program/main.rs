@@ -19,6 +19,7 @@ mod bridge;
 mod browsers;
 mod claims;
 mod clients;
+mod cold_storage;
 mod demo;
 mod encryption;
 mod erase;

@@ -37,6 +37,7 @@ mod schemas;
 mod seeds;
 mod stalls;
 mod standby;
+mod tiers;
 mod traces;
 mod turns;
 mod world;

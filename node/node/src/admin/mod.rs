@@ -13,5 +13,6 @@ mod prefix_mirrors;
 pub(crate) mod renewals;
 pub(crate) mod roles;
 pub(crate) mod rollback;
+pub(crate) mod room;
 pub(crate) mod schemas;
 pub(crate) mod zones;

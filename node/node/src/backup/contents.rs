@@ -12,7 +12,7 @@ use meshwork_store::content::{ContentId, PinnedContent};
 use crate::files::FileError;
 use crate::files::upload::{FileUpload, ReceivedFile};
 use crate::mesh::Mesh;
-use crate::transfer::{ContentReader, Contents};
+use crate::transfer::{ContentReader, Contents, ReadPurpose};
 
 /// The contents that a restore stores before their files, and the number of its steps so far.
 #[derive(Default)]
@@ -33,6 +33,7 @@ pub async fn export_content(
     id: ContentId,
 ) -> Result<impl Stream<Item = Result<Bytes, FileError>> + use<>, FileError> {
     let reader = mesh.open_content(id, None).await?;
+    let reader = reader.for_purpose(ReadPurpose::Backup);
     // The first piece shows whether any member has the content.
     let first = Some(reader.read(0).await?);
     let next = |(reader, at, first): (ContentReader, u64, _)| async move {
@@ -104,7 +105,7 @@ async fn absent(mesh: &Mesh, mut wanted: Vec<ContentId>) -> Vec<ContentId> {
 /// Begins to receive a content of a backup.
 pub async fn begin_content(mesh: &Mesh, id: ContentId) -> Result<FileUpload, FileError> {
     let contents = mesh.stored_contents()?;
-    contents.check_room(id.bytes).await?;
+    contents.make_room(id.bytes).await?;
     Ok(FileUpload::new(contents, None))
 }
 

@@ -61,9 +61,10 @@ pub async fn loss_answers(
         (
             backup(node, me, clock, &archives),
             copies.map(usize::from).fold(COPIES, usize::min),
+            node.survey_room(clock.now).offers,
         )
     });
-    let Some((mut backup, file_copies)) = facts.await else {
+    let Some((mut backup, file_copies, offers)) = facts.await else {
         return Vec::new();
     };
     backup.survives *= replicas.members.len();
@@ -73,6 +74,13 @@ pub async fn loss_answers(
         backup.advice = Some(NO_FOLLOWER.into());
     }
     let mut files = files(status, replicas, file_copies);
+    // The members with the only copies may sleep, so the answer follows from the offers alone.
+    let open = offers
+        .iter()
+        .filter(|it| it.room.mib > 0 && !it.room.is_full);
+    if open.count() < file_copies && offers.iter().any(|it| it.room.is_full) {
+        files.note_missing_copies("too few members have room for their copies");
+    }
     let not_safe = unsafe_contents(mesh).count;
     if has_server && not_safe > 0 {
         files.text += &format!("; contents that no server has yet: {not_safe}");
@@ -98,6 +106,15 @@ impl LossAnswer {
             survives: copies.saturating_sub(1),
             text,
             ..Self::default()
+        }
+    }
+
+    /// Withdraws the promise of the answer for files, because some of them lack copies.
+    pub fn note_missing_copies(&mut self, reason: &str) {
+        if self.part == "files" && self.survives > 0 {
+            self.survives = 0;
+            self.text =
+                format!("some files may not survive the loss of a machine, because {reason}");
         }
     }
 

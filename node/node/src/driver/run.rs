@@ -377,6 +377,9 @@ impl Driver {
                 _ => unreachable!("the layers have the same version"),
             }
         }
+        if let Some(contents) = &self.running.contents {
+            contents.note_own_meta(self.node.meta());
+        }
         sent
     }
 

@@ -19,7 +19,7 @@ use super::error::FileError;
 use super::info::{FileInfo, NewFile};
 use super::reader::{FileReader, FileSource};
 use super::references::{ContentUse, key_of, new_reference, uses_in, would_wait};
-use super::upload::{FileUpload, ReceivedFile};
+use super::upload::{FileUpload, ReceivedFile, RelayedContent, UploadOrigin};
 use super::upload_quota::UploadQuota;
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::transfer::Contents;
@@ -48,6 +48,8 @@ pub struct NewVersion {
     pub file: FileValue,
     /// Keeps the content on this node until the version has its reference.
     pinned: Option<PinnedContent>,
+    /// Does the same on the member that has stored the content instead.
+    relay: Option<Box<RelayedContent>>,
 }
 
 /// The versions of a file with their dots, the latest first.
@@ -163,7 +165,15 @@ impl NewVersion {
             body,
             properties: Vec::new(),
         };
-        Self { file, pinned: None }
+        Self::of(file)
+    }
+
+    const fn of(file: FileValue) -> Self {
+        Self {
+            file,
+            pinned: None,
+            relay: None,
+        }
     }
 }
 
@@ -212,6 +222,7 @@ impl FileEntry {
     pub fn upload(&self) -> Result<FileUpload, FileError> {
         let mut upload = FileUpload::new(self.contents()?, Some(self.key.clone()));
         upload.quota = Some(UploadQuota::new(&self.mesh, &self.key));
+        upload.origin = UploadOrigin::User(new_reference(&self.mesh));
         Ok(upload)
     }
 
@@ -236,7 +247,7 @@ impl FileEntry {
             return Err(RequestError::Refused(WriteError::Strong { namespace }).into());
         }
         if bytes > INLINE_BYTES_MAX as u64 {
-            self.contents()?.check_room(bytes).await?;
+            Box::pin(self.contents()?.check_upload(bytes)).await?;
             Box::pin(UploadQuota::new(&self.mesh, &self.key).admit(bytes, 0)).await?;
         }
         if *rule == FileRule::None {
@@ -360,6 +371,14 @@ impl FileEntry {
                     ..version
                 }
             }
+            ReceivedFile::Relayed(relayed) => {
+                let body = FileBody::Stored(relayed.reference);
+                let version = NewVersion::new(relayed.id, body, properties);
+                NewVersion {
+                    relay: Some(relayed),
+                    ..version
+                }
+            }
         }
     }
 
@@ -384,7 +403,7 @@ impl FileEntry {
             // Each version has a reference of its own.
             *reference = new_reference(&self.mesh);
         }
-        NewVersion { file, pinned: None }
+        NewVersion::of(file)
     }
 
     /// Announces that a version of this file is about to be written under a new key, or with new
@@ -406,11 +425,20 @@ impl FileEntry {
         version: NewVersion,
         rule: FileRule,
     ) -> Result<(FileInfo, Written), FileError> {
-        let NewVersion { file, pinned } = version;
+        let NewVersion {
+            file,
+            pinned,
+            relay,
+        } = version;
         let info = FileInfo::of(&file);
         let stored = pinned.as_ref().map(PinnedContent::id);
         let change = self.clone().carry_out(Some(file), pinned, rule);
-        let written = in_background(change).await;
+        let written = in_background(async move {
+            let written = change.await;
+            drop(relay);
+            written
+        });
+        let written = written.await;
         if let Some(id) = stored {
             self.contents()?.note_version(&self.key, id);
             self.contents()?.protect(id);
@@ -418,11 +446,16 @@ impl FileEntry {
         Ok((info, written?.ok_or(FileError::Changed)?))
     }
 
-    /// Lets other members keep the content of an existing version, which this node has.
+    /// Lets other members keep the content of an existing version. Without a pinned `content`, a synced
+    /// folder lends it.
     ///
     /// A mesh that was restored from a backup may also lack the reference of the version, without
     /// which no member takes the content.
-    pub async fn supply(&self, file: &FileValue, content: PinnedContent) -> Result<(), FileError> {
+    pub async fn supply(
+        &self,
+        file: &FileValue,
+        content: Option<PinnedContent>,
+    ) -> Result<(), FileError> {
         if let Some(reference) = file.reference() {
             let (mesh, key) = (self.mesh.without_session(), key_of(&reference.root));
             let found = mesh.read(&key, CausalContext::new(), self.options).await;
@@ -433,8 +466,14 @@ impl FileEntry {
                     .settle();
             }
         }
-        drop(content);
-        self.contents()?.protect(file.content_id());
+
+        match content {
+            Some(pinned) => {
+                drop(pinned);
+                self.contents()?.protect(file.content_id());
+            }
+            None => self.contents()?.protect_lent(file.content_id()).await,
+        }
         Ok(())
     }
 

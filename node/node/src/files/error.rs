@@ -36,9 +36,18 @@ pub enum FileError {
         "no reachable member has the content of this file: try again when more members are online, on a network that is not metered"
     )]
     Unreachable,
-    /// The disk of this node has too little room.
+    /// The same, and the content is probably on cold storage that is away. Try again when it is back.
     #[error(
-        "the file needs {needed} bytes, and the disk of this node has room for {free} beside its reserve: delete files, or free space or inodes"
+        "no reachable member has the content of this file: it is in cold storage on {}. Wake that machine, and try again",
+        members.join(" or ")
+    )]
+    ColdStorageAway {
+        /// The names of the cold members.
+        members: Vec<String>,
+    },
+    /// The disk of this node has too little room, and no reachable member has room instead.
+    #[error(
+        "the file needs {needed} bytes, and the disk of this node has room for {free} beside its reserve. No connected member has room either: wake or add one, delete files, or free space or inodes"
     )]
     Full {
         /// The number of bytes that this node would have to store.
@@ -100,6 +109,7 @@ impl From<FetchContent> for FileError {
     fn from(error: FetchContent) -> Self {
         match error {
             FetchContent::NoHolder => Self::Unreachable,
+            FetchContent::ColdAway(members) => Self::ColdStorageAway { members },
             FetchContent::Disk(reason) => Self::Io { reason },
             FetchContent::Room(error) => error.into(),
             FetchContent::Io(error) => error.into(),

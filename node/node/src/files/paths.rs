@@ -37,7 +37,7 @@ impl Files {
             executable: is_executable(&found),
             content_type: content_type.to_owned(),
         };
-        let mut upload = entry.upload()?;
+        let mut upload = entry.upload()?.expecting(found.len());
         loop {
             let read = blocking(move || {
                 let mut bytes = vec![0; READ_BYTES];

@@ -22,7 +22,7 @@ use crate::transfer::{ContentReader, FetchProgress, FetchedFile};
 /// The content of a file, for reading from any position.
 ///
 /// Parts that this node lacks are fetched from other members while they are read, and stay on this
-/// node. Each byte is verified against the hash of the file. The reader shows the version that it
+/// node if its cache has room. Each byte is verified against the hash of the file. The reader shows the version that it
 /// was opened for, even if the file is replaced or deleted meanwhile.
 ///
 /// ```no_run
@@ -158,7 +158,8 @@ impl FileReader {
     /// that have arrived stay, and a later call continues.
     ///
     /// # Errors
-    /// [`FileError`], with [`FileError::Unreachable`] if no connected member has a missing part.
+    /// [`FileError`], with [`FileError::Unreachable`] or [`FileError::ColdStorageAway`] if no connected
+    /// member has a missing part.
     pub fn fetch(
         &self,
         mut report: impl FnMut(FileProgress),
@@ -171,19 +172,6 @@ impl FileReader {
             };
             let fetched = content.fetch_all(|progress| report(progress_of(progress, bytes)));
             Ok(fetched.await?)
-        }
-    }
-
-    /// Refuses a content that this node cannot store completely.
-    #[doc(hidden)]
-    pub fn check_room(&self) -> impl Future<Output = Result<(), FileError>> {
-        // The future must not contain the reader, which only one thread can use at a time.
-        let source = &self.source;
-        async move {
-            match source {
-                FileSource::Inline(_) => Ok(()),
-                FileSource::Stored(content) => Ok(content.check_room().await?),
-            }
         }
     }
 
@@ -204,8 +192,7 @@ impl FileReader {
         }
     }
 
-    /// Like [`fetch`](Self::fetch), and appends the content to a file while it arrives. Errors of
-    /// the copy are converted from [`io::Error`], so that the caller can tell a full disk.
+    /// Appends the content to a file while it arrives. Errors of the copy are converted from [`io::Error`], so that the caller can tell a full disk.
     #[doc(hidden)]
     pub async fn fetch_into<E: From<FileError> + From<io::Error>>(
         &self,

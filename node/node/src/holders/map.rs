@@ -7,6 +7,7 @@ use meshwork_membership::NodeId;
 use meshwork_protocol::internals::content_copies;
 use meshwork_store::content::ContentId;
 
+use super::ledger::HolderDuty;
 use crate::transfer::safety::SafePlaces;
 
 /// The members that offer room for contents.
@@ -16,8 +17,12 @@ use crate::transfer::safety::SafePlaces;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HolderMap {
     view: View,
-    /// Members that rank before all others.
+    /// Members that rank before all others, except for the cold ones.
     servers: BTreeSet<NodeId>,
+    /// Members that rank first.
+    cold: BTreeSet<NodeId>,
+    /// The servers and, if there are any, the cold members.
+    safe: BTreeSet<NodeId>,
     /// Members that can take no further contents.
     full: BTreeSet<NodeId>,
     /// Members that have been unreachable for a short time. Most of them return.
@@ -68,7 +73,52 @@ impl HolderMap {
     }
 
     pub fn with_servers(self, servers: BTreeSet<NodeId>) -> Self {
-        Self { servers, ..self }
+        let safe = servers.clone();
+        Self {
+            servers,
+            safe,
+            ..self
+        }
+    }
+
+    /// Sets the cold members. Call this after [`with_servers`](Self::with_servers).
+    pub fn with_cold(mut self, cold: BTreeSet<NodeId>) -> Self {
+        if !self.safe.is_empty() {
+            self.safe.extend(&cold);
+        }
+        Self { cold, ..self }
+    }
+
+    pub(crate) const fn safe_members(&self) -> &BTreeSet<NodeId> {
+        &self.safe
+    }
+
+    pub(crate) fn is_cold(&self, member: &NodeId) -> bool {
+        self.cold.contains(member)
+    }
+
+    pub(super) fn duty_of(&self, member: &NodeId) -> HolderDuty {
+        if !self.view.nodes.contains_key(member) {
+            HolderDuty::None
+        } else if self.is_warm(member) {
+            HolderDuty::Warm
+        } else {
+            HolderDuty::Holder
+        }
+    }
+
+    /// Whether a member is a server in front of cold storage.
+    pub(super) fn is_warm(&self, member: &NodeId) -> bool {
+        !self.cold.is_empty() && self.servers.contains(member) && !self.is_cold(member)
+    }
+
+    /// Returns the reachable server that caches a content while it is in use, if the mesh has tiers.
+    pub(crate) fn warm_server(&self, id: ContentId) -> Option<NodeId> {
+        if self.cold.is_empty() {
+            return None;
+        }
+        let mut members = self.view.ranked(&id.root).into_iter();
+        members.find(|it| self.is_warm(it) && !self.is_away(it))
     }
 
     pub(crate) fn with_zones(self, zones: BTreeSet<String>) -> Self {
@@ -118,35 +168,51 @@ impl HolderMap {
 
     /// Returns the members on which a content of the node `me` is safe.
     pub(crate) const fn safe_places(&self, me: NodeId) -> SafePlaces<'_> {
-        let servers = &self.servers;
+        let servers = &self.safe;
         SafePlaces { me, servers }
     }
 
-    /// Whether the mesh has servers, and this member is none of them.
+    /// Whether the mesh has servers, and this member is neither a server nor cold.
     pub(crate) fn relies_on_servers(&self, member: &NodeId) -> bool {
-        !self.servers.is_empty() && !self.servers.contains(member)
+        !self.safe.is_empty() && !self.safe.contains(member)
     }
 
-    /// Whether a member is a server that can take further contents.
+    /// Whether a member is a server or cold, and can take further contents.
     pub(crate) fn is_open_server(&self, member: &NodeId) -> bool {
-        self.servers.contains(member) && !self.full.contains(member)
+        self.ranks_first(member) && !self.full.contains(member)
+    }
+
+    fn ranks_first(&self, member: &NodeId) -> bool {
+        self.servers.contains(member) || self.is_cold(member)
+    }
+
+    /// Returns the members that can store an upload in the place of the node `me`, best first.
+    pub(crate) fn relays(&self, me: NodeId) -> Vec<NodeId> {
+        // The upload must end in a place that is as safe as the one to which a node would deliver it.
+        let is_safe = |it: &NodeId| self.safe.contains(it) || !self.relies_on_servers(&me);
+        let is_open = |it: &NodeId| *it != me && !self.full.contains(it) && !self.is_away(it);
+
+        let members = self.view.nodes.iter();
+        let mut open = Vec::from_iter(members.filter(|(id, _)| is_open(id) && is_safe(id)));
+        open.sort_by_key(|(id, seat)| (self.class_of(id), std::cmp::Reverse(seat.weight)));
+        open.into_iter().map(|(id, _)| *id).collect()
     }
 
     /// Returns the difference to a later map.
     pub(crate) fn compare(&self, later: &Self) -> MapChange {
-        match self.view == later.view && self.servers == later.servers && self.zones == later.zones
-        {
-            false => MapChange::Seats,
-            // A server that returns lacks the contents that were written meanwhile.
-            true if self
-                .away
-                .difference(&later.away)
-                .any(|it| self.servers.contains(it)) =>
-            {
-                MapChange::Seats
-            }
-            true if self == later => MapChange::None,
-            true => MapChange::States,
+        let has_same_seats = self.view == later.view
+            && self.servers == later.servers
+            && self.cold == later.cold
+            && self.zones == later.zones;
+
+        // A server or a cold member that returns lacks the contents that were written meanwhile.
+        let mut returned = self.away.difference(&later.away);
+        if !has_same_seats || returned.any(|it| self.ranks_first(it)) {
+            MapChange::Seats
+        } else if self == later {
+            MapChange::None
+        } else {
+            MapChange::States
         }
     }
 
@@ -176,7 +242,9 @@ impl HolderMap {
         let open = zones
             .iter()
             .filter_map(|(_, members)| members.iter().find(is_open));
-        for member in open.chain(self.spacious(&all, copies)).chain(spare) {
+        let warm = self.warm_server(id);
+        let further = open.chain(self.spacious(&all, copies)).chain(spare);
+        for member in further.chain(&warm) {
             if !ranked.contains(member) {
                 ranked.push(*member);
             }
@@ -194,8 +262,13 @@ impl HolderMap {
 
     fn in_order(&self, id: ContentId) -> Vec<NodeId> {
         let mut all = self.view.ranked(&id.root);
-        all.sort_by_key(|member| !self.servers.contains(member));
+        all.sort_by_key(|member| self.class_of(member));
         all
+    }
+
+    /// Sorts cold members before servers, and servers before all others.
+    fn class_of(&self, member: &NodeId) -> (bool, bool) {
+        (!self.is_cold(member), !self.ranks_first(member))
     }
 
     /// Returns the first members that can take further contents.

@@ -9,7 +9,7 @@
 //!            members, errands        contents that are due
 //! transfer ───────────────▶ service ◀────────────────────── schedule
 //!     ▲                      │    ▲
-//!     └── tasks, need, count ◀    ▼
+//!     └── tasks, need, room  ◀    ▼
 //!         keys, disk, members    plan
 //! ```
 //!
@@ -22,6 +22,8 @@
 //! * after an erasure or a purge;
 //! * once an hour in any case, to find contents that files do not need any more.
 //!
+//! The [`ledger`] keeps the contents within the room and the cache, and evicts them by their [`uses`].
+//!
 //! In a mesh with several zones, each copy goes to another zone, and three zones get three copies.
 //! The [`backlog`] has the contents that a zone still lacks.
 //!
@@ -30,19 +32,22 @@
 #![allow(missing_docs, reason = "internal")]
 
 mod backlog;
+mod cache;
 mod carried;
-mod count;
+pub(crate) mod ledger;
 pub(crate) mod map;
 mod mirror;
 pub(crate) mod need;
 mod owed;
 pub(crate) mod plan;
 mod readers;
+mod relayed;
 mod schedule;
 mod service;
-mod space;
+pub(crate) mod space;
 mod tasks;
 mod uploads;
+mod uses;
 mod verify;
 
 use service::HolderService;

@@ -25,6 +25,12 @@ pub struct ReadReferences {
     pub doubtful: Vec<(NodeId, WrittenReference)>,
 }
 
+/// Whether a quorum has the references that this node has added.
+#[derive(Clone, Copy, Debug)]
+struct ReferenceDelivery {
+    is_delivered: bool,
+}
+
 /// The result of examining references.
 #[derive(Debug, Default)]
 struct ExaminedReferences {
@@ -73,12 +79,14 @@ pub async fn read_references(
         doubtful: Vec::new(),
     };
     let Some(mut uses) = read_uses(mesh, root).await else {
-        // Any reference is reason enough to copy a content. Only its deletion needs a quorum.
+        // Any reference is reason enough to copy a content, or to rely on the copies of others. Only
+        // the deletion of all copies needs a quorum.
         let uses = read_uses_at(mesh, root, Level::Any)
             .await
             .unwrap_or_default();
         if !uses.iter().all(|it| is_erased(it, &erasures)) {
-            found.need = ContentNeed::CopiesAndHere(copies_for(mesh, namespaces_of(&uses)).await);
+            let delivery = ReferenceDelivery { is_delivered };
+            found.need = need_of(mesh, &uses, kept, delivery).await;
         }
         return found;
     };
@@ -94,15 +102,36 @@ pub async fn read_references(
     if is_delivered && yields_room(mesh, &uses).await {
         uses.clear();
     }
-    let namespaces = namespaces_of(&uses);
-    let is_kept = !namespaces.is_disjoint(kept);
     found.need = match (uses.is_empty(), is_delivered) {
         (true, true) => ContentNeed::Unused,
         (true, false) => ContentNeed::Unknown,
-        (false, true) if !is_kept => ContentNeed::Copies(copies_for(mesh, namespaces).await),
-        (false, _) => ContentNeed::CopiesAndHere(copies_for(mesh, namespaces).await),
+        (false, _) => {
+            let delivery = ReferenceDelivery { is_delivered };
+            need_of(mesh, &uses, kept, delivery).await
+        }
     };
     found
+}
+
+/// Returns the need for a content with these references.
+async fn need_of(
+    mesh: &Mesh,
+    uses: &[ContentUse],
+    kept: &BTreeSet<String>,
+    delivery: ReferenceDelivery,
+) -> ContentNeed {
+    let namespaces = namespaces_of(uses);
+    let is_mirrored = !namespaces.is_disjoint(kept);
+    let copies = copies_for(mesh, namespaces).await;
+
+    if is_mirrored {
+        ContentNeed::Mirrored(copies)
+    } else if delivery.is_delivered {
+        ContentNeed::Copies(copies)
+    } else {
+        // Other members could take their copies for unused ones.
+        ContentNeed::CopiesAndHere(copies)
+    }
 }
 
 /// Whether only the history needs a content, on a disk that is nearly full. The references stay, so

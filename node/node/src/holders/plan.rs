@@ -10,7 +10,10 @@
 //! **Safety.** The work on a content does not end before a [safe place](crate::transfer::safety)
 //! keeps it, however many laptops have it. This also holds for a content that is only lent.
 //!
-//! **Freeing space.** A node deletes a content that files need only after enough other members have
+//! **Tiers.** The required copies go to cold members first. A server in front of them gets a further,
+//! cached copy of each content that a user writes or reads.
+//!
+//! **Freeing space.** A node deletes a content that files need only after [enough](removal) other members have
 //! promised to keep theirs. From the moment at which it asks for these promises until it has
 //! decided, it gives no promise itself. This suffices, without any clock: of several nodes that
 //! delete their copies, the last one to ask was promised copies by members that begin to ask later,
@@ -21,15 +24,21 @@
 //! more, and reads the references again. A file that was written meanwhile has a reference now, or
 //! its writer has found no promise. If there is still none, the content is deleted.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+mod inquiry;
+mod removal;
+
+use std::collections::{BTreeMap, VecDeque};
 
 use meshwork_membership::NodeId;
 use meshwork_membership::planted::{Bug, planted};
 use meshwork_store::content::{ContentId, ListedContent};
+use meshwork_sync::internals::HouseholdBug;
 
+use self::inquiry::KeepInquiry;
 use super::backlog::ZoneCopies;
+use super::ledger::{HolderDuty, RoomLedger, Standing};
 use super::map::{HolderMap, MapChange};
-use crate::transfer::{DeletedContent, KeepAnswer, KeepWish};
+use crate::transfer::{Admission, DeletedContent, KeepAnswer, KeepWish};
 
 /// The state of the contents that a node works on.
 #[derive(Debug)]
@@ -37,10 +46,13 @@ pub struct HolderPlan {
     me: NodeId,
     map: HolderMap,
     cares: BTreeMap<ContentId, ContentCare>,
-    /// Contents that other members have asked this node to fetch.
-    taking: BTreeSet<ContentId>,
-    /// The number of bytes that this node can take.
-    room_bytes: u64,
+    pub ledger: RoomLedger,
+    /// The contents that were written here and may still lack their warm copy, each with the number
+    /// of wishes for it so far.
+    written: BTreeMap<ContentId, u8>,
+    /// Whether this node may evict a cached copy of a content that has too few required copies. It may
+    /// not before its ledger is examined, or while members of an older release count on such copies.
+    pub may_fall_short: bool,
     /// Whether this node is about to leave the mesh.
     is_leaving: bool,
     last_inquiry: u64,
@@ -59,8 +71,13 @@ pub enum HolderAim {
     Spread,
     /// Let a safe place keep a content that a synced folder lends to this node.
     Deliver,
+    /// Let enough members keep a new content that only a synced folder has, because the disk is short.
+    SpreadLent,
     /// Delete the copy of this node if enough other members keep theirs.
     Free,
+    /// Delete a cached copy because its space is needed. Other members first get the copies that they
+    /// lack, as far as they have room.
+    Evict,
 }
 
 /// An action for the user of the plan.
@@ -123,6 +140,8 @@ pub enum ContentNeed {
     Copies(usize),
     /// The same, and this node must not delete its copy.
     CopiesAndHere(usize),
+    /// The same, because a user has asked for all files of a namespace on this node.
+    Mirrored(usize),
 }
 
 /// The part of a content that a node has.
@@ -150,33 +169,27 @@ enum CareStep {
     Deleting,
 }
 
-/// The answers of the members that may keep a content.
-#[derive(Debug)]
-struct KeepInquiry {
-    number: u64,
-    /// The number of members that should keep the content.
-    copies: usize,
-    /// The reachable members that may keep the content, best first, without this node.
-    members: Vec<NodeId>,
-    /// The servers among them that should keep it. No other member can do so in their place.
-    servers: Vec<NodeId>,
-    /// The zones that need a copy besides this node's, each with the members that may keep it.
-    zones: Vec<(String, Vec<NodeId>)>,
-    answered: BTreeSet<NodeId>,
-    /// The number of further copies that are presumed.
-    presumed: usize,
-    /// The part of this number that is the copy on this node.
-    own: usize,
-    open: BTreeSet<NodeId>,
-    keep: BTreeSet<NodeId>,
-    taking: BTreeSet<NodeId>,
-    /// The members that were asked to take the content.
-    tried: BTreeSet<NodeId>,
-    is_undecided: bool,
-}
-
 /// Maximum number of contents that this node fetches for others, or is about to fetch.
 const TAKEN_MAX: usize = 1_024;
+/// Maximum number of contents that wait for their warm copies, and of the wishes for one of them.
+const WRITTEN_MAX: usize = 100_000;
+const WARM_WISHES_MAX: u8 = 8;
+
+impl HolderAim {
+    /// Whether the content is only in a synced folder.
+    pub const fn is_lent(self) -> bool {
+        matches!(self, Self::Deliver | Self::SpreadLent)
+    }
+
+    /// Whether the content is new, so that no absent member can have it.
+    pub const fn is_spread(self) -> bool {
+        matches!(self, Self::Spread | Self::SpreadLent)
+    }
+
+    pub const fn is_removal(self) -> bool {
+        matches!(self, Self::Free | Self::Evict)
+    }
+}
 
 impl HolderPlan {
     pub fn new(me: NodeId) -> Self {
@@ -184,8 +197,9 @@ impl HolderPlan {
             me,
             map: HolderMap::default(),
             cares: BTreeMap::new(),
-            taking: BTreeSet::new(),
-            room_bytes: 0,
+            ledger: RoomLedger::default(),
+            written: BTreeMap::new(),
+            may_fall_short: false,
             is_leaving: false,
             last_inquiry: 0,
             outputs: VecDeque::new(),
@@ -197,6 +211,8 @@ impl HolderPlan {
     pub fn set_map(&mut self, map: HolderMap) -> MapChange {
         let change = self.map.compare(&map);
         if change != MapChange::None {
+            self.ledger.duty = map.duty_of(&self.me);
+            self.ledger.unblock();
             self.map = map;
         }
         change
@@ -225,9 +241,12 @@ impl HolderPlan {
         &self.map
     }
 
-    /// Sets the number of bytes that this node can take from now on.
-    pub const fn set_room(&mut self, bytes: u64) {
-        self.room_bytes = bytes;
+    /// Notes that a user has written a content on this node, so that a server gets a warm copy.
+    pub fn note_written(&mut self, id: ContentId) {
+        let needs_copy = self.map.warm_server(id).is_some_and(|it| it != self.me);
+        if needs_copy && self.written.len() < WRITTEN_MAX {
+            self.written.insert(id, 0);
+        }
     }
 
     /// Returns the members that probably have a content, best first.
@@ -269,7 +288,7 @@ impl HolderPlan {
         let (copies, may_free) = match need {
             ContentNeed::Unknown => return self.end(id, CareResult::Open),
             // The reference may arrive later than the file, and the store has nothing to delete.
-            ContentNeed::Unused if care.aim == HolderAim::Deliver => {
+            ContentNeed::Unused if care.aim.is_lent() => {
                 return self.end(id, CareResult::Open);
             }
             ContentNeed::Unused => {
@@ -281,65 +300,53 @@ impl HolderPlan {
                 care.step = step;
                 return self.outputs.push_back(output);
             }
-            ContentNeed::Copies(copies) => (copies, true),
-            ContentNeed::CopiesAndHere(copies) => (copies, false),
-        };
-        match (care.aim, care.held) {
-            (HolderAim::Free, _) if !may_free => self.end(id, CareResult::Open),
-            (HolderAim::Maintain | HolderAim::Spread | HolderAim::Deliver, HeldPart::Less) => {
-                self.end(id, CareResult::Safe);
+            ContentNeed::Copies(copies) => {
+                self.ledger.note_not_mirrored(id);
+                (copies, true)
             }
+            ContentNeed::CopiesAndHere(copies) => (copies, false),
+            ContentNeed::Mirrored(copies) => {
+                self.ledger.note_mirrored(id);
+                (copies, false)
+            }
+        };
+
+        let is_unwanted = care.aim == HolderAim::Evict && !self.ledger.is_chosen(id);
+        match (care.aim.is_removal(), care.held) {
+            (true, _) if !may_free || is_unwanted => self.end(id, CareResult::Open),
             (_, HeldPart::Whole) => self.inquire(id, copies),
             // A part is not promised to other members. One whole copy elsewhere is enough.
-            (HolderAim::Free, HeldPart::Less) => self.inquire(id, 1),
+            (true, HeldPart::Less) => self.inquire(id, 1),
+            (false, HeldPart::Less) => self.end(id, CareResult::Safe),
         }
     }
 
     /// Asks the members that may keep a content whether they do.
     fn inquire(&mut self, id: ContentId, copies: usize) {
-        let ranked = self.map.ranked(id, copies);
         let Some(care) = self.cares.get_mut(&id) else {
             return;
         };
-        let (away, members): (Vec<NodeId>, Vec<NodeId>) =
-            ranked.iter().partition(|member| self.map.is_away(member));
-        let selected = ranked.iter().take(copies);
-        let away = selected.filter(|member| away.contains(member)).count();
-        let own = usize::from(members.contains(&self.me));
-        let members: Vec<NodeId> = members.into_iter().filter(|it| *it != self.me).collect();
-        let servers = ranked.iter().take(copies).copied();
-        let servers = servers.filter(|it| self.map.is_open_server(it) && members.contains(it));
-        let mut zones = self.map.by_zone(&ranked, copies);
-        zones.retain(|(_, members)| !members.contains(&self.me));
+
         self.last_inquiry += 1;
-        let inquiry = self.last_inquiry;
-        care.step = CareStep::Asking(Box::new(KeepInquiry {
-            number: inquiry,
-            servers: servers.collect(),
-            zones,
-            answered: BTreeSet::new(),
-            copies,
-            own,
-            presumed: match care.aim {
-                HolderAim::Maintain => own + away,
-                HolderAim::Spread => own,
-                HolderAim::Deliver | HolderAim::Free => 0,
-            },
-            open: members.iter().copied().collect(),
-            keep: BTreeSet::new(),
-            taking: BTreeSet::new(),
-            tried: BTreeSet::new(),
-            is_undecided: false,
-            members: members.clone(),
-        }));
-        let wish = KeepWish::Tell;
-        let asked = members.into_iter().map(|member| HolderOutput::Ask {
+        let number = self.last_inquiry;
+        let mut inquiry = KeepInquiry::new(number, self.me, id, copies, &self.map);
+
+        // A cached copy counts only if this node can turn it into a kept one.
+        let can_keep = !self.ledger.is_cached(id) || self.ledger.has_room(id.bytes);
+        let has_copy = can_keep && !care.aim.is_lent() && !care.aim.is_removal();
+        inquiry.own = usize::from(has_copy && inquiry.is_ranked);
+        if care.aim == HolderAim::Maintain {
+            inquiry.presumed = inquiry.away;
+        }
+
+        let asked = inquiry.members.iter().map(|&member| HolderOutput::Ask {
             member,
-            inquiry,
+            inquiry: number,
             id,
-            wish,
+            wish: KeepWish::Tell,
         });
         self.outputs.extend(asked);
+        care.step = CareStep::Asking(Box::new(inquiry));
         self.conclude(id);
     }
 
@@ -359,19 +366,9 @@ impl HolderPlan {
         if asking.number != inquiry || !asking.open.remove(&member) {
             return;
         }
-        asking.is_undecided |= matches!(answer, None | Some(KeepAnswer::Later));
-        asking.answered.extend(answer.map(|_| member));
+
         let has_lacked = asking.tried.contains(&member);
-        let members = match answer {
-            Some(KeepAnswer::Keeps) => Some(&mut asking.keep),
-            Some(KeepAnswer::Takes) => Some(&mut asking.taking),
-            Some(KeepAnswer::Later | KeepAnswer::Lacks) => None,
-            // A member that does not answer is not asked to take the content.
-            None => Some(&mut asking.tried),
-        };
-        if let Some(members) = members {
-            members.insert(member);
-        }
+        asking.note_answer(member, answer);
         if answer.is_none() && !has_lacked && care.aim == HolderAim::Maintain {
             // Soon it answers again, or counts as away.
             asking.presumed += 1;
@@ -390,20 +387,16 @@ impl HolderPlan {
         if !asking.open.is_empty() {
             return;
         }
-        let kept = asking.keep.len() + asking.presumed;
-        match care.aim {
-            HolderAim::Free if kept < asking.copies => self.end(id, CareResult::Open),
-            HolderAim::Free => {
-                care.step = CareStep::Deleting;
-                let reason = DeletedContent::Spare;
-                self.outputs.push_back(HolderOutput::Delete { id, reason });
-            }
-            HolderAim::Maintain | HolderAim::Spread | HolderAim::Deliver => self.place(id, kept),
+
+        if care.aim.is_removal() {
+            self.decide_removal(id);
+        } else {
+            self.place(id);
         }
     }
 
-    /// Asks the next member for a copy, or ends the care. `kept` members have the content.
-    fn place(&mut self, id: ContentId, kept: usize) {
+    /// Asks the next member for a copy, or ends the care.
+    fn place(&mut self, id: ContentId) {
         let Some(care) = self.cares.get_mut(&id) else {
             return;
         };
@@ -411,60 +404,60 @@ impl HolderPlan {
             return;
         };
 
+        let aim = care.aim;
         let places = self.map.safe_places(self.me);
-        let is_lent = care.aim == HolderAim::Deliver;
-        let is_safe = asking.keep.iter().any(|it| places.contains(*it))
-            || !is_lent && places.contains(self.me);
-        if is_lent && is_safe {
+        let is_safe = asking.is_safe(places) || !aim.is_lent() && places.contains(self.me);
+        if aim == HolderAim::Deliver && is_safe {
             return self.end(id, CareResult::Safe);
         }
-        let lacks_server = !is_safe && self.map.relies_on_servers(&self.me);
-        // A server that does not answer probably has an old content.
-        let is_server_presumed = care.aim == HolderAim::Maintain
-            && !asking.answered.iter().any(|it| places.contains(*it));
-
-        if !self.map.zones().is_empty() && !is_lent {
+        if !self.map.zones().is_empty() && !aim.is_lent() {
             self.zone_copies.push_back((id, asking.zone_copies()));
         }
-        let for_zone = asking.next_for_zone(care.aim);
-        let required = asking.next_of(&asking.servers).or(for_zone);
-        let awaited = asking.bare_zones().flat_map(|(_, members)| members);
-        let is_awaited = awaited
-            .chain(&asking.servers)
-            .any(|it| asking.taking.contains(it));
-        let has_copies = kept >= asking.copies && (!lacks_server || is_server_presumed);
-        if has_copies && required.is_none() && !is_awaited {
-            let is_presumed =
-                lacks_server || asking.keep.is_empty() && asking.presumed > asking.own;
-            let result = match is_presumed {
-                true => CareResult::Presumed,
-                false => CareResult::Safe,
-            };
-            return self.end(id, result);
+
+        // A server that does not answer probably has an old content.
+        let lacks_server = !is_safe && self.map.relies_on_servers(&self.me);
+        let is_server_presumed =
+            aim == HolderAim::Maintain && !asking.answered.iter().any(|it| places.contains(*it));
+        let needs_server = lacks_server && !is_server_presumed;
+
+        let for_safety = needs_server.then(|| asking.next_safe(places)).flatten();
+        if let Some(member) = asking.next_for_copy(aim).or(for_safety) {
+            return self
+                .outputs
+                .push_back(asking.ask(member, id, KeepWish::Take));
         }
-        let (others, taking) = (asking.keep.len(), asking.taking.len());
-        let next = match kept + taking >= asking.copies {
-            true => required,
-            false => for_zone.or_else(|| asking.next_of(&asking.members)),
-        };
-        let Some(member) = next else {
-            let short = CareResult::Short {
-                others,
-                taking,
+        if let Some(server) = asking.next_for_warmth()
+            && let Some(wishes) = self.written.get_mut(&id)
+            && *wishes < WARM_WISHES_MAX
+        {
+            *wishes += 1;
+            return self
+                .outputs
+                .push_back(asking.ask(server, id, KeepWish::Written));
+        }
+
+        let result = if needs_server || !asking.has_copies(aim) {
+            CareResult::Short {
+                others: asking.others(),
+                taking: asking.taking.len(),
                 is_undecided: asking.is_undecided,
                 is_safe,
-            };
-            return self.end(id, short);
+            }
+        } else if lacks_server || asking.keep.is_empty() && asking.presumed > 0 {
+            CareResult::Presumed
+        } else {
+            CareResult::Safe
         };
-        asking.tried.insert(member);
-        asking.open.insert(member);
-        let (inquiry, wish) = (asking.number, KeepWish::Take);
-        self.outputs.push_back(HolderOutput::Ask {
-            member,
-            inquiry,
-            id,
-            wish,
-        });
+
+        // A node that is about to leave has no seat any more, and must not shed its contents for that.
+        if !aim.is_lent() && !self.is_leaving {
+            if self.ledger.duty == HolderDuty::None || asking.is_own_copy_spare() {
+                self.ledger.demote(id);
+            } else if asking.is_own_copy_needed() {
+                self.ledger.promote(id);
+            }
+        }
+        self.end(id, result);
     }
 
     /// Answers the question of another member about a content of which this node has this part.
@@ -474,38 +467,67 @@ impl HolderPlan {
         (id, held): (ContentId, HeldPart),
         wish: KeepWish,
     ) -> KeepAnswer {
+        match wish {
+            KeepWish::Read => self.ledger.note_read(id),
+            KeepWish::Written => self.ledger.note_write(id),
+            KeepWish::Tell | KeepWish::Take => {}
+        }
+
         let may_go = self.is_leaving || self.cares.get(&id).is_some_and(ContentCare::may_go);
-        // Planted bug: a node promises to keep a content that it is about to delete.
-        let may_go = may_go && !planted(Bug::PromiseWhileFreeing);
+        // Planted bugs: a node promises to keep a content that it is about to delete.
+        let is_ignored = planted(Bug::PromiseWhileFreeing) || HouseholdBug::BothEvict.is_planted();
+        let may_go = may_go && !is_ignored;
         if held == HeldPart::Whole && !may_go {
-            return KeepAnswer::Keeps;
+            let is_kept = match wish {
+                KeepWish::Take => self.ledger.promote(id),
+                KeepWish::Tell | KeepWish::Read | KeepWish::Written => !self.ledger.is_cached(id),
+            };
+            return match is_kept {
+                true => KeepAnswer::Keeps,
+                false => KeepAnswer::Caches,
+            };
         }
-        if wish == KeepWish::Tell {
-            return KeepAnswer::Lacks;
-        }
-        if self.taking.contains(&id) {
+
+        let standing = match wish {
+            KeepWish::Take => Standing::Kept,
+            KeepWish::Read | KeepWish::Written if self.ledger.duty == HolderDuty::Warm => {
+                Standing::Cached
+            }
+            KeepWish::Tell | KeepWish::Read | KeepWish::Written => return KeepAnswer::Lacks,
+        };
+        if self.ledger.is_taking(id) {
             return KeepAnswer::Takes;
         }
-        if may_go || self.taking.len() >= TAKEN_MAX {
+        if may_go || self.ledger.taking() >= TAKEN_MAX {
             return KeepAnswer::Later;
         }
-        if !self.reserve(id) {
-            return KeepAnswer::Lacks;
+
+        match self.ledger.reserve(id, standing) {
+            Admission::Now => {
+                self.outputs.push_back(HolderOutput::Take { id, from });
+                KeepAnswer::Takes
+            }
+            Admission::Soon => KeepAnswer::Later,
+            Admission::Never => KeepAnswer::Lacks,
         }
-        self.outputs.push_back(HolderOutput::Take { id, from });
-        KeepAnswer::Takes
     }
 
     /// Reserves room until [`Self::handle_taken`], unless the content is too long or has room already.
     pub fn reserve(&mut self, id: ContentId) -> bool {
-        let taken: u64 = self.taking.iter().map(|taken| taken.bytes).sum();
-        taken.saturating_add(id.bytes) <= self.room_bytes && self.taking.insert(id)
+        self.ledger.reserve(id, Standing::Kept) == Admission::Now
     }
 
     /// Notes the end of a fetch for others, and the number of bytes that were stored.
     pub fn handle_taken(&mut self, id: ContentId, stored_bytes: u64) {
-        self.taking.remove(&id);
-        self.room_bytes = self.room_bytes.saturating_sub(stored_bytes);
+        self.ledger.end_taking(id, stored_bytes);
+    }
+
+    /// Returns the next content to look after with the aim [`HolderAim::Evict`].
+    pub fn poll_eviction(&mut self) -> Option<ListedContent> {
+        match self.is_leaving {
+            true => None,
+            false => self.ledger.poll_eviction(),
+        }
     }
 
     /// Notes that a content was deleted, or that this was not possible.
@@ -524,9 +546,27 @@ impl HolderPlan {
     }
 
     fn end(&mut self, id: ContentId, result: CareResult) {
-        if self.cares.remove(&id).is_some() {
-            self.outputs.push_back(HolderOutput::Done { id, result });
+        let Some(care) = self.cares.remove(&id) else {
+            return;
+        };
+
+        let is_being_copied = matches!(result, CareResult::Short { taking: 1.., .. });
+        match care.aim {
+            aim if result == CareResult::Deleted && !aim.is_lent() => self.ledger.remove(id),
+            HolderAim::Evict => self.ledger.end_eviction(id, result),
+            // The eviction of a content waits until its copies have arrived.
+            _ if is_being_copied => {}
+            HolderAim::Maintain
+            | HolderAim::Spread
+            | HolderAim::Deliver
+            | HolderAim::SpreadLent
+            | HolderAim::Free => self.ledger.reconsider(id),
         }
+
+        if !is_being_copied && result != CareResult::Open {
+            self.written.remove(&id);
+        }
+        self.outputs.push_back(HolderOutput::Done { id, result });
     }
 }
 
@@ -535,49 +575,9 @@ impl ContentCare {
     const fn may_go(&self) -> bool {
         match self.step {
             CareStep::Reading => false,
-            CareStep::Asking(_) => matches!(self.aim, HolderAim::Free),
+            CareStep::Asking(_) => self.aim.is_removal(),
             CareStep::Condemned | CareStep::Deleting => true,
         }
-    }
-}
-
-impl KeepInquiry {
-    /// Returns the zones without a confirmed copy.
-    fn bare_zones(&self) -> impl Iterator<Item = &(String, Vec<NodeId>)> {
-        let zones = self.zones.iter();
-        zones.filter(|(_, members)| !members.iter().any(|it| self.keep.contains(it)))
-    }
-
-    /// Whether the member that should keep the copy of a zone has answered.
-    fn has_heard(&self, zone: &[NodeId]) -> bool {
-        zone.first().is_some_and(|it| self.answered.contains(it))
-    }
-
-    /// Returns a member that should take the content, because its zone has no copy.
-    fn next_for_zone(&self, aim: HolderAim) -> Option<NodeId> {
-        let zones = self.bare_zones().map(|(_, members)| members);
-        let lacking = zones.filter(|it| aim == HolderAim::Spread || self.has_heard(it));
-        let idle = lacking.filter(|members| !members.iter().any(|it| self.taking.contains(it)));
-        let reachable = idle.flatten().filter(|it| self.answered.contains(*it));
-        self.next_of(&Vec::from_iter(reachable.copied()))
-    }
-
-    fn zone_copies(&self) -> ZoneCopies {
-        let mut found = ZoneCopies::default();
-        for (zone, members) in self.bare_zones() {
-            match self.has_heard(members) {
-                true => found.lacking.push(zone.clone()),
-                false => found.silent.push(zone.clone()),
-            }
-        }
-        found
-    }
-
-    /// Returns the first of some members that can be asked to take the content.
-    fn next_of(&self, members: &[NodeId]) -> Option<NodeId> {
-        let asked = [&self.keep, &self.taking, &self.tried];
-        let is_new = |member: &&NodeId| asked.iter().all(|members| !members.contains(*member));
-        members.iter().find(is_new).copied()
     }
 }
 

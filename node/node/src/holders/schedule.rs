@@ -61,6 +61,8 @@ struct CareSweep {
     is_listing: bool,
     /// Whether the next sweep has not begun yet.
     is_over: bool,
+    /// Whether any sweep has listed all contents.
+    has_ended_once: bool,
     /// Whether members have changed, so that there is no pause between contents.
     is_urgent: bool,
     /// Whether members have changed since the sweep began.
@@ -120,6 +122,7 @@ impl CareSchedule {
                 listed: Vec::new(),
                 is_listing: false,
                 is_over: true,
+                has_ended_once: false,
                 is_urgent: false,
                 again: false,
                 next_at: now + SWEEP_EVERY,
@@ -208,8 +211,11 @@ impl CareSchedule {
             if self.begin(content, aim) {
                 return Some(ScheduledCare::LookAfter(content, aim));
             }
-            if aim == HolderAim::Spread {
+            if aim.is_spread() {
                 self.repeats.insert(content.id, (content, aim));
+            } else if aim == HolderAim::Evict {
+                // The ledger counts on this eviction. After other repeated work, it chooses anew.
+                self.repeats.entry(content.id).or_insert((content, aim));
             }
         }
         let aim = match self.is_leaving {
@@ -228,6 +234,9 @@ impl CareSchedule {
     pub(super) fn due_at(&self) -> Option<Instant> {
         if self.working.len() >= WORKING_MAX {
             return None;
+        }
+        if !self.urgent.is_empty() {
+            return Some(Instant::now());
         }
         let retry = self.due.first().map(|(at, _)| *at);
         let sweep = (!self.sweep.is_listing).then_some(self.sweep.next_at);
@@ -250,11 +259,17 @@ impl CareSchedule {
         let (content, aim) = self.working.remove(&id)?;
         match (aim, result) {
             (_, CareResult::Deleted) => self.forget(id),
-            (HolderAim::Free, _) => {
+            (HolderAim::Free | HolderAim::Evict, _) => {
                 let short = self.short.get(&id);
                 self.due.extend(short.map(|short| (short.due, id)));
             }
-            (HolderAim::Maintain | HolderAim::Spread | HolderAim::Deliver, _) => {
+            (
+                HolderAim::Maintain
+                | HolderAim::Spread
+                | HolderAim::Deliver
+                | HolderAim::SpreadLent,
+                _,
+            ) => {
                 self.note_copies(now, (content, aim), result);
             }
         }
@@ -299,7 +314,8 @@ impl CareSchedule {
             }
         };
         // No safe place had this content at the last inquiry, so the next inquiry presumes no copy.
-        let aim = match result == CareResult::Presumed && (others == 0 || !is_safe) {
+        let is_doubted = result == CareResult::Presumed && (others == 0 || !is_safe);
+        let aim = match is_doubted && aim != HolderAim::SpreadLent {
             true => HolderAim::Spread,
             false => aim,
         };
@@ -318,7 +334,12 @@ impl CareSchedule {
         let wait = (RETRY_FIRST * 2_u32.saturating_pow(tries.min(16)))
             .max(least)
             .min(max);
-        let due = now + if self.is_alone { SWEEP_EVERY } else { wait };
+        // In an archive without room for second copies, nearly all contents would be retried for ever.
+        let is_refused = is_safe && taking == 0 && !is_undecided && wait >= RETRY_MAX;
+        let due = match self.is_alone || is_refused {
+            true => now + SWEEP_EVERY,
+            false => now + wait,
+        };
         let short = ShortContent {
             content,
             aim,
@@ -344,7 +365,7 @@ impl CareSchedule {
 
     /// Returns the new contents that no other member is known to keep.
     pub(super) fn alone(&self) -> BTreeSet<ContentId> {
-        let new = self.unexamined().filter(|it| it.1 == HolderAim::Spread);
+        let new = self.unexamined().filter(|it| it.1.is_spread());
         let short = self.short.values().filter(|it| it.others == 0);
         short
             .map(|it| it.content.id)
@@ -364,7 +385,7 @@ impl CareSchedule {
     /// Returns the contents that wait for the first inquiry about their copies.
     fn unexamined(&self) -> impl Iterator<Item = &(ListedContent, HolderAim)> {
         let waiting = self.urgent.iter().chain(self.working.values());
-        waiting.filter(|(it, aim)| *aim != HolderAim::Free && !self.short.contains_key(&it.id))
+        waiting.filter(|(it, aim)| !aim.is_removal() && !self.short.contains_key(&it.id))
     }
 
     pub(super) const fn short(&self) -> ShortTotals {
@@ -420,6 +441,11 @@ impl CareSchedule {
     pub(super) fn is_examined(&self) -> bool {
         let sweep = &self.sweep;
         sweep.is_over && !sweep.is_urgent && self.urgent.is_empty() && self.working.is_empty()
+    }
+
+    /// Whether a sweep has reached all contents since the start.
+    pub(super) const fn has_swept(&self) -> bool {
+        self.sweep.has_ended_once
     }
 
     /// Returns the next content that is new, or kept by too few members.
@@ -492,6 +518,7 @@ impl CareSweep {
         self.is_listing = page.is_some();
         if page.is_none() {
             self.is_over = true;
+            self.has_ended_once = true;
             self.is_urgent = std::mem::take(&mut self.again);
             if !self.is_urgent {
                 self.next_at = now + SWEEP_EVERY;

@@ -1,5 +1,8 @@
 //! Carries out the plan for the contents of a node.
 
+mod handover;
+pub(super) mod room;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,29 +11,35 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use meshwork_dht::Seat;
 use meshwork_membership::NodeId;
-use meshwork_protocol::{MemberRoom, RoomSurvey};
+use meshwork_protocol::RoomSurvey;
+use meshwork_protocol::internals::TierSurvey;
 use meshwork_store::content::{ContentId, ListedContent};
-use meshwork_sync::Erasures;
-use tokio::sync::{mpsc, oneshot};
+use meshwork_sync::{Erasures, MemberTier};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
+use self::handover::HandOver;
+use self::room::RoomState;
 use super::backlog::ContentBacklog;
-use super::count::{ContentCounter, SpaceCount};
 use super::map::{HolderMap, HolderSeat, MapChange};
 use super::plan::{CareResult, HolderAim, HolderOutput, HolderPlan};
 use super::schedule::{CareSchedule, ScheduledCare};
-use super::space::{FileSpace, ROOM_UNIT_MIB, offered, weight_of};
-use super::tasks::{AskedMember, HolderTools, KeepQuestion, KeepRequest, ServiceEvent};
+use super::space::{FileSpace, weight_of};
+use super::tasks::{
+    AskedMember, HolderSurvey, HolderTools, KeepQuestion, KeepRequest, ServiceEvent,
+};
 use crate::driver::reply;
-use crate::transfer::{ContentTotals, HolderErrand, KeepWish};
+use crate::transfer::figures::ReadPlace;
+use crate::transfer::members::KnownMembers;
+use crate::transfer::{HolderErrand, KeepAnswer, KeepWish};
 
 /// The part of a node that looks after its contents.
 #[derive(Debug)]
 pub(super) struct HolderService {
     me: NodeId,
     tools: HolderTools,
-    space: FileSpace,
+    room: RoomState,
     plan: HolderPlan,
     schedule: CareSchedule,
     backlog: ContentBacklog,
@@ -49,30 +58,12 @@ pub(super) struct HolderService {
     survey_at: Instant,
     /// The number of surveys in progress.
     surveying: usize,
-    count: Option<SpaceCount>,
-    count_at: Option<Instant>,
-    /// Whether contents have changed while they were counted.
-    count_again: bool,
-    /// The least time between two counts, which is longer if many contents are counted.
-    count_pause: Duration,
-    /// Contents that could not be freed a short time ago.
-    needed_here: BTreeSet<ContentId>,
-    offered: MemberRoom,
+    tiers: TierSurvey,
     leaving: Option<HandOver>,
     /// When this node last learned of an erasure.
     erased_at: Option<Instant>,
     /// When the search for erased contents is repeated, because some were undecided or in use.
     erase_again_at: Option<Instant>,
-    /// When a full disk may cause the next search for the contents of deleted files.
-    reclaim_at: Instant,
-}
-
-/// The handover of a node that is about to leave the mesh.
-#[derive(Debug)]
-struct HandOver {
-    until: Instant,
-    /// Absent after the answer. The node stops soon, or else offers room again.
-    answer: Option<oneshot::Sender<usize>>,
 }
 
 /// The interval between two looks at the members if there are no news about them.
@@ -80,19 +71,14 @@ const SURVEY_EVERY: Duration = Duration::from_mins(10);
 /// The pause after news about a member, and the same for a node on battery.
 const SURVEY_PAUSE: Duration = Duration::from_millis(500);
 const SURVEY_PAUSE_ON_BATTERY: Duration = Duration::from_secs(30);
-/// The time after which the contents are counted again, and the same if some have changed.
-const COUNT_EVERY: Duration = Duration::from_mins(10);
-const COUNT_AFTER_CHANGE: Duration = Duration::from_secs(5);
-const COUNT_EVERY_FULL: Duration = Duration::from_secs(30);
-/// The pause between two searches on a full disk, for each content.
-const RECLAIM_MS_EACH: u64 = 20;
 /// The time after an erasure in which sweeps are repeated, with exponential backoff.
 const ERASES_FOR: Duration = Duration::from_mins(30);
 /// The time after which other members replace one that is down. Most machines return before.
 const REPLACED_AFTER: Duration = Duration::from_hours(1);
-/// The time in which a node stops after it has handed over its contents. Later, it counts as
-/// staying.
-const STOPS_WITHIN: Duration = Duration::from_mins(5);
+/// The same for a cold member, which may be switched off for a holiday.
+const COLD_REPLACED_AFTER: Duration = Duration::from_hours(7 * 24);
+/// Maximum number of questions that wait for one member, beyond which reads cause no further ones.
+const QUESTIONS_MAX: usize = 1_024;
 /// Maximum number of contents that are fetched for other members at the same time. Readers need the
 /// other permits for fetches.
 const TAKING_MAX: usize = 32;
@@ -106,7 +92,7 @@ impl HolderService {
         Self {
             me,
             tools,
-            space,
+            room: RoomState::new(space, now),
             plan: HolderPlan::new(me),
             schedule: CareSchedule::new(now),
             backlog: ContentBacklog::new(now),
@@ -120,16 +106,10 @@ impl HolderService {
             survey: None,
             survey_at: now,
             surveying: 0,
-            count: None,
-            count_at: Some(now),
-            count_again: false,
-            count_pause: COUNT_AFTER_CHANGE,
-            needed_here: BTreeSet::new(),
-            offered: MemberRoom::default(),
+            tiers: TierSurvey::default(),
             leaving: None,
             erased_at: None,
             erase_again_at: None,
-            reclaim_at: now,
         }
     }
 
@@ -143,9 +123,13 @@ impl HolderService {
         let (stop, mut cost) = (contents.stopping(), contents.traffic().follow_cost());
         // The application may have changed the cost before this task began.
         cost.mark_changed();
+        // The first count needs the tier, because the room of a cold member is larger.
+        self.room.space.tier = self.tools.own_tier(self.me).await;
         loop {
             self.begin_due();
             self.carry_out();
+            // The end of a care may have chosen further contents for eviction.
+            self.follow_ledger(Instant::now());
             self.end_handover();
             self.publish();
             let due = self.due_at();
@@ -176,14 +160,16 @@ impl HolderService {
 
     /// Returns when this node has to look at something again.
     fn due_at(&self) -> Instant {
-        let survey = self.count.is_some().then_some(self.survey_at);
+        let survey = self.room.is_counted().then_some(self.survey_at);
         let care = self.survey.as_ref().and_then(|_| self.schedule.due_at());
-        let leaving = self.leaving.as_ref().map(|leaving| match leaving.answer {
-            // The caller may cancel the handover.
-            Some(_) => leaving.until.min(Instant::now() + SURVEY_PAUSE),
-            None => leaving.until,
-        });
-        let due = [survey, self.count_at, care, leaving, self.erase_again_at];
+        let leaving = self.leaving.as_ref().map(HandOver::due_at);
+        let due = [
+            survey,
+            self.room.count_at,
+            care,
+            leaving,
+            self.erase_again_at,
+        ];
         let next = due.into_iter().flatten().chain(self.backlog.due_at()).min();
         next.unwrap_or_else(|| Instant::now() + SURVEY_EVERY)
     }
@@ -194,28 +180,28 @@ impl HolderService {
         if self.erase_again_at.take_if(|at| *at <= now).is_some() {
             self.schedule.hurry(now);
         }
+        self.follow_ledger(now);
         // Without a count, this node does not know yet which room it can offer.
-        if self.survey_at <= now && self.count.is_some() {
+        if self.survey_at <= now && self.room.is_counted() {
             self.survey_at = now + SURVEY_EVERY;
             self.surveying += 1;
-            self.tasks.spawn(self.tools.clone().survey(self.offered));
-        }
-        if self.count_at.is_some_and(|at| at <= now) {
-            self.count_at = None;
-            let counter = ContentCounter {
-                me: self.me,
-                map: self.plan.map().clone(),
-                space: self.space,
-                needed_here: self.needed_here.clone(),
-            };
-            let store = Arc::clone(self.tools.contents.store());
             self.tasks
-                .spawn_blocking(move || ServiceEvent::Counted(counter.count(&store)));
+                .spawn(self.tools.clone().survey(self.room.offered));
+        }
+        if self.room.count_at.is_some_and(|at| at <= now) {
+            self.begin_count(now);
         }
         // Without members, it is unknown which of them should keep a content.
         if self.survey.is_none() {
             return;
         }
+        let may_fall_short = self.schedule.has_swept() && self.tiers.older.is_empty();
+        if may_fall_short && !self.plan.may_fall_short {
+            self.plan.ledger.unblock();
+            self.follow_ledger(now);
+        }
+        self.plan.may_fall_short = may_fall_short;
+
         let lacking = self.backlog.take_due(now, self.plan.map());
         self.schedule.spread(now, lacking);
         while let Some(due) = self.schedule.poll(now) {
@@ -242,7 +228,7 @@ impl HolderService {
             match output {
                 // The file has changed or left its folder, so this node has nothing to deliver.
                 HolderOutput::ReadReferences { id }
-                    if self.schedule.aim_of(&id) == Some(HolderAim::Deliver)
+                    if self.schedule.aim_of(&id).is_some_and(HolderAim::is_lent)
                         && !tools.contents.loans().has(id) =>
                 {
                     self.plan.handle_deleted(id, CareResult::Deleted);
@@ -304,20 +290,21 @@ impl HolderService {
                 .get_or_insert(Instant::now() + past + SURVEY_PAUSE);
         }
         let aim = self.schedule.handle_end(Instant::now(), id, result);
-        let is_stored = aim != Some(HolderAim::Deliver);
+        tracing::trace!(content = %id, ?aim, ?result, "the work on a content has ended");
+        let is_stored = aim.is_some_and(|it| !it.is_lent());
         if result == CareResult::Safe && is_stored && self.tools.contents.loans().has(id) {
             // The file of a synced folder replaces a cached copy.
             self.handle_errand(HolderErrand::Spare(id));
         }
+
+        let is_eviction = aim == Some(HolderAim::Evict);
         match result {
-            CareResult::Open if aim == Some(HolderAim::Free) => {
-                self.needed_here.insert(id);
+            // The end of these copies lets the eviction go on.
+            CareResult::Short { taking: 1.., .. } if is_eviction => {
+                self.schedule.spread(Instant::now(), vec![id]);
             }
+            CareResult::Short { .. } if is_eviction => self.count_soon(),
             CareResult::InUse => self.count_soon(),
-            // Other members keep it by now.
-            CareResult::Safe | CareResult::Presumed if self.needed_here.remove(&id) => {
-                self.count_soon()
-            }
             CareResult::Safe
             | CareResult::Presumed
             | CareResult::Open
@@ -329,7 +316,8 @@ impl HolderService {
     fn handle_event(&mut self, event: ServiceEvent) {
         match event {
             ServiceEvent::Surveyed(survey) => self.handle_survey(survey),
-            ServiceEvent::Counted(count) => self.handle_count(count),
+            ServiceEvent::Counted(counted) => self.handle_counted(counted),
+            ServiceEvent::Noted => self.schedule_count(),
             ServiceEvent::Listed(listed) => {
                 for content in listed.iter().filter(|it| it.is_whole && self.unlisted > 0) {
                     self.backlog.add(content.id, None, self.plan.map());
@@ -353,7 +341,7 @@ impl HolderService {
                     self.plan.handle_taken(id, stored_bytes);
                     if stored_bytes > 0 {
                         self.tools.contents.wake_folders();
-                        self.deliver(id, HolderAim::Spread);
+                        self.examine_taken(id);
                     }
                 }
                 self.count_soon();
@@ -382,10 +370,24 @@ impl HolderService {
         } = request;
         let asked = wishes.into_iter().zip(held);
         // On a metered network, this node takes nothing, so that the member asks another one.
-        let is_metered = self.tools.contents.traffic().is_metered();
+        let contents = &self.tools.contents;
+        let is_metered = contents.traffic().is_metered();
         let answers = asked.map(|((id, wish), held)| {
             let wish = if is_metered { KeepWish::Tell } else { wish };
-            self.plan.answer(from, (id, held), wish)
+            let answer = self.plan.answer(from, (id, held), wish);
+            if wish == KeepWish::Read {
+                let place = match answer.has_content() {
+                    true => ReadPlace::Here,
+                    false => ReadPlace::Elsewhere,
+                };
+                contents.figures().note_read(place);
+            }
+
+            // An older member counts each whole copy.
+            match answer == KeepAnswer::Caches && !contents.knows_tiers(from) {
+                true => KeepAnswer::Keeps,
+                false => answer,
+            }
         });
         reply(answer, answers.collect());
     }
@@ -415,25 +417,20 @@ impl HolderService {
                 answer,
             }),
             HolderErrand::Needed { references, answer } => {
-                self.tasks.spawn(tools.find_needed(references, answer));
+                self.spawn(tools.find_needed(references, answer))
             }
             HolderErrand::Refer {
                 from,
                 file,
                 reference,
                 answer,
-            } => {
-                self.tasks
-                    .spawn(tools.refer((from, file, reference), answer));
-            }
-            HolderErrand::Copies { roots, answer } => {
-                self.tasks.spawn(tools.find_copies(roots, answer));
-            }
+            } => self.spawn(tools.refer((from, file, reference), answer)),
+            HolderErrand::Copies { roots, answer } => self.spawn(tools.find_copies(roots, answer)),
             HolderErrand::Describe(from, keys, answer) => {
-                self.tasks.spawn(tools.describe(from, keys, answer));
+                self.spawn(tools.describe(from, keys, answer))
             }
             HolderErrand::Permit(asked, claim, answer) => {
-                self.tasks.spawn(tools.permit(asked, claim, answer));
+                self.spawn(tools.permit(asked, claim, answer))
             }
             HolderErrand::Resume => self.schedule.retry(Instant::now()),
             HolderErrand::Alone(answer) => reply(answer, self.schedule.alone()),
@@ -443,12 +440,18 @@ impl HolderService {
                 self.backlog.report(Instant::now(), &mut zones);
                 reply(answer, zones);
             }
-            HolderErrand::Protect(id) => {
-                self.backlog.add(id, Some(Instant::now()), self.plan.map());
-                let content = ListedContent { id, is_whole: true };
-                self.schedule
-                    .add(Instant::now(), content, HolderAim::Spread);
-                self.count_soon();
+            HolderErrand::Protect(id) => self.protect(id, HolderAim::Spread),
+            HolderErrand::ProtectLent(id) => self.protect(id, HolderAim::SpreadLent),
+            HolderErrand::Admit(wish, newcomer, answer) => {
+                reply(answer, self.admit(wish, newcomer))
+            }
+            HolderErrand::FreeUp(wish, answer) => reply(answer, self.free_up(wish)),
+            HolderErrand::Outlook(answer) => reply(answer, self.outlook()),
+            HolderErrand::Fetched(id, bytes, _grant) => self.note_fetched(id, bytes),
+            HolderErrand::Uploaded(id, _grant) => self.plan.ledger.add_written(id),
+            HolderErrand::Read(id) => self.note_read(id),
+            HolderErrand::Relayed(offer, stream) => {
+                self.spawn(tools.receive_relayed(offer, stream))
             }
             HolderErrand::Lent(id) if self.schedule.aim_of(&id).is_none() => {
                 self.deliver(id, HolderAim::Deliver);
@@ -457,9 +460,7 @@ impl HolderService {
             HolderErrand::Purged(id) => {
                 self.tasks.spawn_blocking(move || tools.review(id));
             }
-            HolderErrand::Spare(id)
-                if self.survey.is_some() && !self.plan.map().selects(self.me, id) =>
-            {
+            HolderErrand::Spare(id) if self.survey.is_some() && self.plan.ledger.is_cached(id) => {
                 let content = ListedContent { id, is_whole: true };
                 self.schedule.add(Instant::now(), content, HolderAim::Free);
             }
@@ -469,7 +470,77 @@ impl HolderService {
             HolderErrand::Copying(answer) if self.schedule.is_idle() => reply(answer, 0),
             HolderErrand::Copying(answer) => reply(answer, self.undelivered(0)),
             HolderErrand::Undelivered(answer) => reply(answer, self.undelivered(1)),
+            HolderErrand::Stay => self.stay(),
             HolderErrand::HandOver { patience, answer } => self.leave(patience, answer),
+        }
+    }
+
+    fn spawn(&mut self, task: impl Future<Output = ServiceEvent> + Send + 'static) {
+        self.tasks.spawn(task);
+    }
+
+    /// Looks after a content to which a file of this node refers.
+    fn protect(&mut self, id: ContentId, aim: HolderAim) {
+        let now = Instant::now();
+        if !aim.is_lent() {
+            self.plan.ledger.add_written(id);
+            self.backlog.add(id, Some(now), self.plan.map());
+            self.count_soon();
+        }
+
+        self.plan.note_written(id);
+        let content = ListedContent { id, is_whole: true };
+        self.schedule.add(now, content, aim);
+    }
+
+    fn note_fetched(&mut self, id: ContentId, bytes: u64) {
+        self.plan.ledger.add_fetched(id, bytes);
+        self.count_soon();
+    }
+
+    /// Counts a user's read, on this node and on the server that keeps the content warm.
+    fn note_read(&mut self, id: ContentId) {
+        self.plan.ledger.note_read(id);
+        if self.plan.ledger.is_cached(id) {
+            self.count_soon();
+        }
+
+        let Some(server) = self.plan.map().warm_server(id).filter(|it| *it != self.me) else {
+            return;
+        };
+        // A reader beside the cold storage would send each content over the uplink for nothing.
+        let contents = &self.tools.contents;
+        let is_near = |cold: &NodeId| {
+            *cold == self.me || !self.plan.map().is_away(cold) && contents.prefers(*cold, server)
+        };
+        let questions = self.questions.get(&server).map_or(0, Vec::len);
+        if self.tiers.cold.keys().any(is_near) || questions >= QUESTIONS_MAX {
+            return;
+        }
+
+        // No inquiry has this number, so the plan ignores the answer.
+        let question = KeepQuestion {
+            inquiry: 0,
+            id,
+            wish: KeepWish::Read,
+        };
+        self.questions.entry(server).or_default().push(question);
+    }
+
+    /// Looks after a content that this node has fetched at the wish of another member.
+    fn examine_taken(&mut self, id: ContentId) {
+        // A server in front of cold storage delivers a content itself, so that its author may sleep.
+        if self.plan.map().warm_server(id) == Some(self.me) {
+            let content = ListedContent { id, is_whole: true };
+            self.schedule
+                .add(Instant::now(), content, HolderAim::Spread);
+        } else if self.plan.map().is_cold(&self.me) {
+            // Other members soon evict their copies, so only this node can count the missing ones.
+            let content = ListedContent { id, is_whole: true };
+            self.schedule
+                .add(Instant::now(), content, HolderAim::Maintain);
+        } else {
+            self.deliver(id, HolderAim::Spread);
         }
     }
 
@@ -488,37 +559,56 @@ impl HolderService {
         }
     }
 
-    fn handle_survey(&mut self, survey: Option<(RoomSurvey, BTreeSet<String>)>) {
+    fn handle_survey(&mut self, survey: Option<HolderSurvey>) {
         self.surveying -= 1;
         let now = Instant::now();
-        let Some((survey, zones)) = survey else {
+        let Some(HolderSurvey {
+            room: survey,
+            tiers,
+            zones,
+        }) = survey
+        else {
             return;
         };
-        let down = survey.offers.iter().filter_map(|offer| offer.down_for);
-        let replaced = down.filter_map(|past| REPLACED_AFTER.checked_sub(past));
-        if let Some(wait) = replaced.min() {
+        let tier = match tiers.cold.contains_key(&self.me) {
+            true => MemberTier::Cold,
+            false => MemberTier::Ordinary,
+        };
+
+        // All members have to compute the same order, or they would refill each other.
+        self.tiers = tiers;
+        if !self.tiers.older.is_empty() {
+            self.tiers.cold.clear();
+        }
+
+        let waits = survey
+            .offers
+            .iter()
+            .filter_map(|offer| self.patience_with(offer.id).checked_sub(offer.down_for?));
+        if let Some(wait) = waits.min() {
             self.survey_at = self.survey_at.min(now + wait + SURVEY_PAUSE);
         }
-        self.tools
-            .contents
-            .set_servers(self.me, survey.servers.clone());
+
         let map = self.map_of(&survey).with_zones(zones);
+        let down = survey.offers.iter().filter(|it| it.down_for.is_some());
+        self.tools.contents.set_members(KnownMembers {
+            me: Some(self.me),
+            servers: survey.servers.clone(),
+            safe: map.safe_members().clone(),
+            cold: self.tiers.cold.clone(),
+            away: down.map(|it| it.id).collect(),
+        });
+
         let change = self.plan.set_map(map);
+        self.follow_duties(tier);
         self.schedule.note_others(&self.plan);
         if change != MapChange::None {
             self.backlog.handle_map(now, self.plan.map());
         }
         match change {
             MapChange::None => {}
-            MapChange::States => {
-                self.needed_here.clear();
-                self.schedule.retry(now);
-            }
-            MapChange::Seats => {
-                self.needed_here.clear();
-                self.schedule.hurry(now);
-                self.count_soon();
-            }
+            MapChange::States => self.schedule.retry(now),
+            MapChange::Seats => self.schedule.hurry(now),
         }
         self.survey = Some(survey);
     }
@@ -532,7 +622,8 @@ impl HolderService {
         let servers = self.survey.as_ref().map(|survey| &survey.servers);
 
         // A server does not wait for sleeping laptops.
-        let is_server = servers.is_some_and(|servers| servers.contains(&self.me));
+        let is_server = servers.is_some_and(|it| !it.is_empty())
+            && !self.plan.map().relies_on_servers(&self.me);
         let now = Instant::now();
         // Other members may have to hold the contents after a change that is not surveyed yet.
         let is_outdated = self.surveying > 0 || self.survey_at <= now + SURVEY_PAUSE;
@@ -556,11 +647,19 @@ impl HolderService {
         self.survey_at = self.survey_at.min(Instant::now() + pause);
     }
 
+    /// Returns the time after which other members replace one that is down.
+    fn patience_with(&self, member: NodeId) -> Duration {
+        match self.tiers.cold.contains_key(&member) {
+            true => COLD_REPLACED_AFTER,
+            false => REPLACED_AFTER,
+        }
+    }
+
     /// Returns the members that can hold contents.
     fn map_of(&self, survey: &RoomSurvey) -> HolderMap {
         let goes = |id: NodeId| id == self.me && self.leaving.is_some();
         let offers = survey.offers.iter().filter(|offer| {
-            let is_lost = offer.down_for.is_some_and(|past| past >= REPLACED_AFTER);
+            let is_lost = offer.down_for >= Some(self.patience_with(offer.id));
             !is_lost && !goes(offer.id) && weight_of(offer.room) > 0
         });
         HolderMap::new(offers.map(|offer| HolderSeat {
@@ -570,127 +669,6 @@ impl HolderService {
             is_full: offer.room.is_full,
         }))
         .with_servers(survey.servers.clone())
-    }
-
-    fn handle_count(&mut self, count: SpaceCount) {
-        let now = Instant::now();
-        let is_short = count.contents > 0 && self.tools.contents.uploads().is_disk_short();
-        if is_short && self.reclaim_at <= now {
-            self.reclaim_at = now + Duration::from_millis(RECLAIM_MS_EACH * count.contents);
-            self.schedule.hurry(now);
-        }
-        // Counting takes at most a fiftieth of the time.
-        self.count_pause = COUNT_AFTER_CHANGE.max(50 * count.took);
-        self.count_at = match std::mem::take(&mut self.count_again) {
-            true => Some(now + self.count_pause),
-            false => {
-                self.needed_here.clear();
-                // A node with a full disk offers room again soon after space was freed.
-                let is_full = (is_short || count.limits.cache_bytes < ROOM_UNIT_MIB << 20)
-                    && self.survey.as_ref().is_none_or(|it| !it.is_on_battery);
-                Some(
-                    now + self.count_pause.max(if is_full {
-                        COUNT_EVERY_FULL
-                    } else {
-                        COUNT_EVERY
-                    }),
-                )
-            }
-        };
-        let room_bytes = count.limits.room_bytes.saturating_sub(count.kept_bytes);
-        let before = self.offered;
-        self.offered = match self.leaving {
-            Some(_) => MemberRoom::default(),
-            None => offered(count.limits, count.kept_bytes, self.offered),
-        };
-        self.plan.set_room(match self.leaving {
-            Some(_) => 0,
-            None => room_bytes,
-        });
-        for spare in &count.spare {
-            self.schedule.add(now, *spare, HolderAim::Free);
-        }
-        if self.count.is_none() || self.offered != before {
-            self.survey_at = now;
-        }
-        self.count = Some(count);
-    }
-
-    /// Counts the contents again soon, because some have changed.
-    fn count_soon(&mut self) {
-        match &mut self.count_at {
-            Some(at) => *at = (*at).min(Instant::now() + self.count_pause),
-            None => self.count_again = true,
-        }
-    }
-
-    /// Hands over all contents, because the node is about to leave the mesh.
-    fn leave(&mut self, patience: Duration, answer: oneshot::Sender<usize>) {
-        let now = Instant::now();
-        self.leaving = Some(HandOver {
-            until: now + patience,
-            answer: Some(answer),
-        });
-        self.offered = MemberRoom::default();
-        self.plan.set_room(0);
-        self.plan.leave();
-        if let Some(survey) = &self.survey {
-            let map = self.map_of(survey);
-            self.plan.set_map(map);
-            self.schedule.note_others(&self.plan);
-        }
-        self.schedule.leave(now);
-        self.survey_at = now;
-    }
-
-    /// Ends a handover when it is complete, cancelled or overdue.
-    fn end_handover(&mut self) {
-        let now = Instant::now();
-        let Some(leaving) = &mut self.leaving else {
-            return;
-        };
-        let is_over = leaving.until <= now;
-        let Some(answer) = leaving
-            .answer
-            .take_if(|answer| is_over || answer.is_closed() || self.schedule.is_handed_over())
-        else {
-            if is_over {
-                self.stay();
-            }
-            return;
-        };
-        if answer.is_closed() {
-            return self.stay();
-        }
-        leaving.until = now + STOPS_WITHIN;
-        let has_any = self.count.as_ref().is_none_or(|count| count.contents > 0);
-        let is_unknown = has_any && !self.schedule.is_examined();
-        reply(answer, self.schedule.left().max(is_unknown.into()));
-    }
-
-    /// Offers room again, because the node has not left the mesh.
-    fn stay(&mut self) {
-        self.leaving = None;
-        self.plan.stay();
-        self.schedule.stay(Instant::now());
-        self.count_soon();
-    }
-
-    /// Publishes the figures.
-    fn publish(&self) {
-        let Some(count) = &self.count else {
-            return;
-        };
-        let short = self.schedule.short();
-        self.tools.contents.figures().set_totals(ContentTotals {
-            contents: count.contents,
-            kept_bytes: count.kept_bytes,
-            cached_bytes: count.cached_bytes,
-            room_bytes: count.limits.room_bytes,
-            short: short.contents,
-            alone: short.alone,
-            alone_bytes: short.alone_bytes,
-            not_safe: short.not_safe,
-        });
+        .with_cold(self.tiers.cold.keys().copied().collect())
     }
 }

@@ -2,6 +2,7 @@
 
 use meshwork_base::byte_size::ByteSize;
 use meshwork_protocol::MemberRoom;
+use meshwork_sync::MemberTier;
 
 use crate::setup::settings::Settings;
 
@@ -12,20 +13,29 @@ pub(crate) struct FileSpace {
     cache: Option<ByteSize>,
     /// Whether the node offers room without a setting.
     is_usual: bool,
+    pub(super) tier: MemberTier,
+    /// Whether the node is a server in front of cold storage.
+    pub(super) is_warm: bool,
 }
 
 /// The limits that apply on the present disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct SpaceLimits {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SpaceLimits {
     /// For contents that the mesh stores on this node.
-    pub(super) room_bytes: u64,
+    pub room_bytes: u64,
     /// For all others.
-    pub(super) cache_bytes: u64,
+    pub cache_bytes: u64,
+    /// For all contents together: their present size and the free space, without the reserve for keys.
+    pub disk_bytes: u64,
 }
 
 /// Without a setting, each of the two kinds of contents may take this part of the space that is
 /// free or taken by contents.
 const USUAL_PART: u64 = 4;
+/// The cache is the purpose of a server in front of cold storage, so it gets this part there.
+const WARM_CACHE_PART: u64 = 2;
+/// A cold member leaves only this part out of its room, and may use half of it for its cache.
+const COLD_SPARE_PART: u64 = 10;
 /// The least room that a node offers, and the unit of the weights in the placement: 128 MiB. The
 /// greatest weight stands for 4 TiB and more.
 pub(super) const ROOM_UNIT_MIB: u64 = 128;
@@ -37,18 +47,28 @@ impl FileSpace {
             cache: settings.files_cache,
             // Such a node holds no replicas of keys either, or should be woken rarely.
             is_usual: settings.weight > 0 && !settings.battery,
+            tier: MemberTier::Ordinary,
+            is_warm: false,
         }
     }
 
     /// Returns the limits on a disk with this free space, on which contents take some bytes.
     pub(super) fn limits(self, free_bytes: u64, held_bytes: u64) -> SpaceLimits {
         let all = free_bytes.saturating_add(held_bytes);
-        let usual = all / USUAL_PART;
-        let room = self.room.map_or(usual, |room| room.0.min(all));
-        let offers = self.room.is_some() || self.is_usual;
+        let (usual_room, usual_cache) = if self.tier == MemberTier::Cold {
+            (all - all / COLD_SPARE_PART, all / COLD_SPARE_PART / 2)
+        } else if self.is_usual && self.is_warm {
+            (all / USUAL_PART, all / WARM_CACHE_PART)
+        } else if self.is_usual {
+            (all / USUAL_PART, all / USUAL_PART)
+        } else {
+            (0, all / USUAL_PART)
+        };
+
         SpaceLimits {
-            room_bytes: if offers { room } else { 0 },
-            cache_bytes: self.cache.map_or(usual, |cache| cache.0),
+            room_bytes: self.room.map_or(usual_room, |room| room.0.min(all)),
+            cache_bytes: self.cache.map_or(usual_cache, |cache| cache.0),
+            disk_bytes: all,
         }
     }
 }
@@ -88,6 +108,7 @@ mod tests {
         let SpaceLimits {
             room_bytes,
             cache_bytes,
+            ..
         } = FileSpace::of(settings).limits(60 * GIB, 20 * GIB);
         [room_bytes / GIB, cache_bytes / GIB]
     }
@@ -119,7 +140,7 @@ mod tests {
         let offer = |room_gib: u64, kept_gib: u64, before: MemberRoom| {
             let limits = SpaceLimits {
                 room_bytes: room_gib * GIB,
-                cache_bytes: 0,
+                ..SpaceLimits::default()
             };
             offered(limits, kept_gib * GIB, before)
         };

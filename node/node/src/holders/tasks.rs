@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_membership::NodeId;
+use meshwork_protocol::internals::TierSurvey;
 use meshwork_protocol::{MemberRoom, RoomSurvey};
 use meshwork_store::content::{ContentId, ContentStore, ListedContent};
 use meshwork_store::file_value::{FileReference, FileValue};
-use meshwork_sync::{Key, Right};
+use meshwork_sync::{Key, MemberTier, Right};
 use tokio::sync::oneshot;
 
-use super::count::SpaceCount;
 use super::need::{copies_of, files_of, may_need, read_references, retire};
 use super::plan::{CareResult, ContentNeed, HeldPart};
 use super::readers::check_reader;
+use super::service::room::CountedFolders;
 use crate::driver::reply;
 use crate::mesh::serving::member_may;
 use crate::mesh::{Mesh, WeakMesh};
@@ -23,9 +24,11 @@ use crate::transfer::{
 /// The result of some work.
 #[derive(Debug)]
 pub(super) enum ServiceEvent {
-    /// The members that offer room and the zones for contents, or nothing if the node stops.
-    Surveyed(Option<(RoomSurvey, BTreeSet<String>)>),
-    Counted(SpaceCount),
+    /// The survey is missing if the node stops.
+    Surveyed(Option<HolderSurvey>),
+    Counted(CountedFolders),
+    /// The note of the cached contents was stored, which ends a count.
+    Noted,
     Listed(Vec<ListedContent>),
     Needed(ContentId, ContentNeed),
     /// The answers of a member, or nothing if it has not answered.
@@ -37,6 +40,14 @@ pub(super) enum ServiceEvent {
     Deleted(ContentId, CareResult),
     /// An errand is done.
     Served,
+}
+
+/// The facts about members that decide where contents are stored.
+#[derive(Debug)]
+pub(super) struct HolderSurvey {
+    pub(super) room: RoomSurvey,
+    pub(super) tiers: TierSurvey,
+    pub(super) zones: BTreeSet<String>,
 }
 
 /// A question of the plan to a member.
@@ -93,9 +104,25 @@ impl HolderTools {
         };
         let survey = mesh.call(move |node, clock| {
             node.offer_room(clock.now, offered);
-            (node.survey_room(clock.now), node.content_zones())
+            HolderSurvey {
+                room: node.survey_room(clock.now),
+                tiers: node.survey_tiers(),
+                zones: node.content_zones(),
+            }
         });
         ServiceEvent::Surveyed(survey.await)
+    }
+
+    /// Returns the tier that this node publishes.
+    pub(super) async fn own_tier(&self, me: NodeId) -> MemberTier {
+        let Some(mesh) = self.mesh.upgrade() else {
+            return MemberTier::Ordinary;
+        };
+        let is_cold = mesh.call(move |node, _| node.survey_tiers().cold.contains_key(&me));
+        match is_cold.await {
+            Some(true) => MemberTier::Cold,
+            Some(false) | None => MemberTier::Ordinary,
+        }
     }
 
     /// Reads the references of a content.
@@ -144,7 +171,7 @@ impl HolderTools {
             0 => ContentNeed::Unused,
             copies if self.contents.kept().names().is_empty() => ContentNeed::Copies(copies.into()),
             // The answer names no namespace, so the content may belong to a mirrored one.
-            copies => ContentNeed::CopiesAndHere(copies.into()),
+            copies => ContentNeed::Mirrored(copies.into()),
         })
     }
 
@@ -174,7 +201,9 @@ impl HolderTools {
         self.contents.loans().yield_to_burst().await;
         let mut taken = Vec::new();
         let fetched = match self.need(id).await {
-            Some(ContentNeed::Copies(_) | ContentNeed::CopiesAndHere(_)) => {
+            Some(
+                ContentNeed::Copies(_) | ContentNeed::CopiesAndHere(_) | ContentNeed::Mirrored(_),
+            ) => {
                 self.fetch(id, vec![from], self.earlier(id, from, &mut taken).await)
                     .await
             }

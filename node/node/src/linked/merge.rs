@@ -230,7 +230,7 @@ impl<L: LinkLine> LinkPull<'_, L> {
             .await
             .map_err(FileError::from)?;
         contents
-            .check_room(id.bytes.saturating_sub(offset))
+            .make_room(id.bytes.saturating_sub(offset))
             .await
             .map_err(FileError::from)?;
         let mut upload = FileUpload::new(contents, Some(file.clone()))
@@ -252,7 +252,9 @@ impl<L: LinkLine> LinkPull<'_, L> {
         }
         match upload.finish().await? {
             ReceivedFile::Stored(content) if content.id() == id => Ok(content),
-            ReceivedFile::Stored(_) | ReceivedFile::Short(_) => Err(UnmergedKey::OtherContent),
+            ReceivedFile::Stored(_) | ReceivedFile::Short(_) | ReceivedFile::Relayed(_) => {
+                Err(UnmergedKey::OtherContent)
+            }
         }
     }
 }

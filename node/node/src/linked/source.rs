@@ -307,7 +307,8 @@ impl Mesh {
         let reader = self
             .open_content(id, Some((file.clone(), reference.id.replica())))
             .await
-            .ok()?;
+            .ok()?
+            .for_purpose(crate::transfer::ReadPurpose::Copy);
         while piece.len() < 4 * ANSWER_BYTES {
             let bytes = reader.read(offset + piece.len() as u64).await.ok();
             piece.extend_from_slice(&bytes.filter(|it| !it.is_empty())?);

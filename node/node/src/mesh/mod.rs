@@ -21,6 +21,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 use tokio_util::sync::DropGuard;
 
+use crate::admin::room::is_cold;
 use crate::driver::command::{CallNode, CallResult};
 use crate::driver::{
     Command, DriverCommand, Ended, InviteError, NodeCall, NodeRequest, OpenedSession, Removal,
@@ -178,6 +179,9 @@ const DELIVERS_WITHIN: Duration = Duration::from_secs(25);
 /// How soon [`Mesh::connected`] looks again at first, and at the most.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 const LOOK_EVERY_MAX: Duration = Duration::from_millis(500);
+
+/// The longest time in which cold storage hands its keys over, in a mesh with servers.
+const COLD_KEYS_PATIENCE: Duration = Duration::from_mins(1);
 
 impl Mesh {
     #[doc(hidden)]
@@ -449,6 +453,9 @@ impl Mesh {
     /// data was handed over; the rest stays in the data folder. It is `None` if the node had
     /// stopped, or if [`stay`](Self::stay) cancelled the call.
     ///
+    /// Cold storage stays a member, with the result `None`, if it has contents that no other member has
+    /// taken. Only a `patience` of zero makes it leave in any case.
+    ///
     /// Use [`stop`](Self::stop) instead if the node should return later.
     pub async fn leave(&self, patience: Duration) -> Option<bool> {
         let departure = depart(self, patience).await?;
@@ -457,6 +464,7 @@ impl Mesh {
 
     async fn hand_over(&self, patience: Duration) -> Option<Departure> {
         let begun = Instant::now();
+        let is_immediate = patience.is_zero();
         let files_left = match &self.running.contents {
             Some(contents) => contents.hand_over(patience / 4 * 3).await?,
             None => 0,
@@ -469,7 +477,21 @@ impl Mesh {
                 files_left,
             });
         }
-        let patience = patience.saturating_sub(begun.elapsed());
+
+        let mut patience = patience.saturating_sub(begun.elapsed());
+        if let Some(contents) = &self.running.contents
+            && is_cold(self, self.id()).await
+        {
+            // Cold storage often has the only copy of most files.
+            if files_left > 0 && !is_immediate {
+                contents.resume_holding().await;
+                return None;
+            }
+            // Its patience is meant for the contents, and a server delivers keys to sleeping laptops.
+            if contents.servers().iter().any(|it| *it != self.id()) {
+                patience = patience.min(COLD_KEYS_PATIENCE);
+            }
+        }
         let are_keys = self.ask(|answer| Command::Leave { patience, answer }).await;
         if are_keys.is_some() || self.status().await.is_none() {
             self.halt().await;

@@ -578,18 +578,11 @@ impl Builder {
         let (id, instance) = (member.keypair.node_id(), random_u64()?);
         let (listen, kept_port) = self.listeners(listen, &member.settings).await;
         let (net, events) = self.start_net(&member, instance, listen).await?;
+        let (role, tier) = (self.role, self.tier);
+        let meta = meta(&member.settings, role, tier, instance, adopted.replica);
         let setup = NodeSetup {
             id,
-            meta: crate::backup::last_saved::LastSaved::recall(
-                &self.folder,
-                meta(
-                    &member.settings,
-                    self.role,
-                    self.tier,
-                    instance,
-                    adopted.replica,
-                ),
-            ),
+            meta: crate::backup::last_saved::LastSaved::recall(&self.folder, meta),
             replica: adopted.replica,
             mesh_key: *member.mesh.as_bytes(),
             origin: adopted.origin,

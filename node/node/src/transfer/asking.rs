@@ -12,6 +12,7 @@ use meshwork_store::file_value::{FileReference, FileValue};
 use meshwork_sync::{Key, Terms};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::figures::RoomUsage;
 use super::message::{
     CONTENTS_MAX, ContentAnswer, ContentRequest, KeepAnswer, KeepWish, REFERENCES_MAX,
     WrittenReference,
@@ -23,7 +24,7 @@ const WAKES_WITHIN: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The time for a member to answer. It may have to read many references.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
-/// The time for which a silent member can delay a purge, for each content.
+/// The time for which a silent member can delay a report, or a purge for each content.
 const REPORTED_WITHIN: Duration = Duration::from_secs(1);
 
 impl Contents {
@@ -71,7 +72,7 @@ impl Contents {
         let answers = stream::iter(members).map(|it| self.ask_to_keep(it, &wishes));
         answers
             .buffer_unordered(ASKED_AT_ONCE)
-            .any(|it| ready(it == Some(vec![KeepAnswer::Keeps])))
+            .any(|it| ready(it.into_iter().flatten().any(KeepAnswer::has_content)))
             .await
     }
 
@@ -180,7 +181,30 @@ impl Contents {
             .await
     }
 
-    async fn ask<T>(
+    /// Asks a connected member for the use of its room.
+    pub(crate) async fn ask_for_usage(&self, member: NodeId) -> Option<RoomUsage> {
+        if !self.0.net.connected().contains(&member) || !self.knows_tiers(member) {
+            return None;
+        }
+
+        let read = |answer: ContentAnswer<'_>| {
+            let ContentAnswer::Usage(usage) = answer else {
+                return None;
+            };
+            Some(usage)
+        };
+        let asked = self.ask(member, &ContentRequest::Usage, REPORTED_WITHIN, read);
+        timeout(self.patience(member, REPORTED_WITHIN), asked)
+            .await
+            .ok()?
+    }
+
+    /// Whether a connected member understands the messages that came with tiers.
+    pub(crate) fn knows_tiers(&self, member: NodeId) -> bool {
+        self.0.net.terms(member).speaks(Terms::V7)
+    }
+
+    pub(super) async fn ask<T>(
         &self,
         member: NodeId,
         request: &ContentRequest,

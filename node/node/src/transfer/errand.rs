@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use meshwork_membership::NodeId;
+use meshwork_net::ContentStream;
 use meshwork_protocol::internals::ZoneBacklog;
 use meshwork_store::content::ContentId;
 use meshwork_store::file_value::{FileReference, FileValue};
@@ -14,8 +15,10 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::Contents;
+use super::admission::{Admission, Newcomer, SpaceGrant, SpaceOutlook, SpaceWish};
+use super::figures::ReadPlace;
 use super::loans::LENT_BYTES_MAX;
-use super::message::{KeepAnswer, KeepWish, WrittenReference};
+use super::message::{KeepAnswer, KeepWish, UploadOffer, WrittenReference};
 
 type ZoneBacklogs = BTreeMap<String, ZoneBacklog>;
 
@@ -53,6 +56,25 @@ pub(crate) enum HolderErrand {
     ),
     /// A file of this node refers to a content.
     Protect(ContentId),
+    /// A file of this node refers to a content that only a synced folder has.
+    ProtectLent(ContentId),
+    /// Reserve space for a content that is about to arrive.
+    Admit(
+        SpaceWish,
+        Newcomer,
+        oneshot::Sender<Result<SpaceGrant, Admission>>,
+    ),
+    /// Evict contents, because the disk lacks space.
+    FreeUp(SpaceWish, oneshot::Sender<Admission>),
+    Outlook(oneshot::Sender<SpaceOutlook>),
+    /// A fetch has left this many bytes of a content on the disk.
+    Fetched(ContentId, u64, Option<SpaceGrant>),
+    /// An upload has ended. No file refers to its content yet.
+    Uploaded(ContentId, Option<SpaceGrant>),
+    /// A user of this node reads a content.
+    Read(ContentId),
+    /// A member passes an upload on to this node.
+    Relayed(UploadOffer, Box<ContentStream>),
     /// A synced folder has a file of another member with this content.
     Lent(ContentId),
     /// A file with this content was purged.
@@ -80,6 +102,8 @@ pub(crate) enum HolderErrand {
     },
     /// Count the contents that are on their way to other members, or that wait for one.
     Undelivered(oneshot::Sender<usize>),
+    /// The node does not leave after its handover.
+    Stay,
     /// The node is about to leave the mesh: let other members keep its contents. The answer is the
     /// number of contents that only this node has.
     HandOver {
@@ -114,9 +138,21 @@ impl Contents {
     pub async fn deliver(&self, id: ContentId) {
         let errand = match id.bytes <= LENT_BYTES_MAX {
             true => HolderErrand::Lent(id),
-            false => HolderErrand::Protect(id),
+            false if self.0.store.has_whole(id) => HolderErrand::Protect(id),
+            false => return,
         };
         drop(self.0.errands.send(errand).await);
+    }
+
+    /// Lets other members keep a content of a synced folder, of which the store has no copy.
+    pub async fn protect_lent(&self, id: ContentId) {
+        drop(self.0.errands.send(HolderErrand::ProtectLent(id)).await);
+    }
+
+    /// Counts a user's read. If too many errands wait, it has no effect on the caches.
+    pub(super) fn note_read(&self, id: ContentId, place: ReadPlace) {
+        self.0.figures.note_read(place);
+        drop(self.0.errands.try_send(HolderErrand::Read(id)));
     }
 
     /// Deletes a content on this node soon, because its user needs the space, if other members
@@ -195,6 +231,11 @@ impl Contents {
         self.0.leaving.lock().take();
         self.0.traffic.is_leaving.store(false, Relaxed);
         left
+    }
+
+    /// Offers room again after [`hand_over`](Self::hand_over) has ended.
+    pub(crate) async fn resume_holding(&self) {
+        drop(self.0.errands.send(HolderErrand::Stay).await);
     }
 
     /// Cancels [`hand_over`](Self::hand_over). Returns whether it was in progress.

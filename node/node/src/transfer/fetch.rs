@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meshwork_base::locked::Locked;
 use meshwork_membership::NodeId;
 use meshwork_store::content::{
     ContentId, ContentPart, GROUP_BYTES, SECTION_GROUPS, StoredContent, Urgency,
@@ -16,6 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::admission::SpaceGrant;
 use super::holder::{AskedPart, HolderEnd, HolderEvent, HolderTask};
 use super::links::{FetchCredit, HolderLink};
 use super::{Contents, FetchedFile};
@@ -25,7 +27,11 @@ use super::{Contents, FetchedFile};
 pub(super) struct FetchHandle {
     wants: mpsc::Sender<FetchWant>,
     state: watch::Receiver<FetchState>,
+    grant: SharedGrant,
 }
+
+/// The space for a content, until the ledger knows the content itself.
+type SharedGrant = Arc<Locked<Option<SpaceGrant>>>;
 
 /// The state of a fetch, for its readers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -92,6 +98,7 @@ pub(super) struct Fetch {
     flushed_at: Instant,
     disk_problem: Option<String>,
     state: watch::Sender<FetchState>,
+    grant: SharedGrant,
 }
 
 /// The stream to a member that was asked for the content.
@@ -156,6 +163,11 @@ impl FetchHandle {
         }
     }
 
+    /// Keeps space reserved until the content is complete, or the fetch has ended.
+    pub(super) fn hold(&self, grant: SpaceGrant) {
+        *self.grant.lock() = Some(grant);
+    }
+
     pub(super) fn state(&self) -> watch::Receiver<FetchState> {
         self.state.clone()
     }
@@ -172,6 +184,7 @@ impl Fetch {
         let (state, told) = watch::channel(FetchState::default());
         let (reports, events) = mpsc::channel(EVENTS_MAX);
         let now = Instant::now();
+        let grant = SharedGrant::default();
         let fetch = Self {
             plan: TransferPlan::new(content.shape()),
             slot: None,
@@ -198,9 +211,14 @@ impl Fetch {
             flushed_at: now,
             disk_problem: None,
             state,
+            grant: Arc::clone(&grant),
         };
         tokio::spawn(fetch.run(wanted));
-        Arc::new(FetchHandle { wants, state: told })
+        Arc::new(FetchHandle {
+            wants,
+            state: told,
+            grant,
+        })
     }
 
     async fn run(mut self, mut wants: mpsc::Receiver<FetchWant>) {
@@ -226,6 +244,9 @@ impl Fetch {
                 Some(flushed) = self.flushes.join_next() => {
                     let flushed = flushed.unwrap_or_else(|error| Err(io::Error::other(error)));
                     self.disk_problem = flushed.err().map(|error| error.to_string());
+                    if self.content.is_whole() {
+                        self.report_size();
+                    }
                 }
                 () = sleep_until(self.search_at), if !self.plan.is_done() => self.search(),
                 () = sleep(RESTS_AFTER), if self.plan.is_done() && self.slot.is_some() => self.rest(),
@@ -243,6 +264,14 @@ impl Fetch {
         let content = Arc::clone(&self.content);
         if let Ok(Err(error)) = spawn_blocking(move || content.flush()).await {
             tracing::warn!(%error, "a part of a content was not made durable");
+        }
+        self.report_size();
+    }
+
+    fn report_size(&self) {
+        if self.content.is_in_store() {
+            let grant = self.grant.lock().take();
+            self.contents.note_fetched(&self.content, grant);
         }
     }
 
@@ -509,9 +538,10 @@ impl Fetch {
             Arc::clone(&self.content),
             Arc::clone(&self.contents.0.store),
         );
-        let more = match self.plan.is_done() {
+        let missing = content.id().bytes - content.present_bytes();
+        let more = match self.plan.is_done() || !content.is_in_store() {
             true => 0,
-            false => FLUSH_GROUPS * GROUP_BYTES,
+            false => missing.min(FLUSH_GROUPS * GROUP_BYTES),
         };
         self.flushes.spawn_blocking(move || {
             content.flush()?;
@@ -538,8 +568,7 @@ impl Fetch {
         }
         let is_fine = self.plan.is_done() || self.plan.can_go_on();
         let is_searching = self.asked.len() > self.holders();
-        let may_wake =
-            self.since.elapsed() < WAKES_WITHIN && !self.contents.0.net.connected().is_empty();
+        let may_wake = self.since.elapsed() < WAKES_WITHIN && self.contents.may_wake(&self.hints);
         (!is_fine && !is_searching && !may_wake).then_some(FetchProblem::NoHolder)
     }
 }

@@ -276,6 +276,9 @@ impl HolderTask {
                 | ContentAnswer::Copies(_)
                 | ContentAnswer::Wait
                 | ContentAnswer::Described(_)
+                | ContentAnswer::Usage(_)
+                | ContentAnswer::Received(_)
+                | ContentAnswer::Stored(_)
                 | ContentAnswer::Sums(_),
                 _,
             ) => return Err(HolderEnd::Wrong),

@@ -73,9 +73,9 @@ impl Contents {
 
     /// Whether a member is a much better source than another one. A distant member that is no
     /// server probably has a thin uplink.
-    pub(super) fn prefers(&self, peer: NodeId, other: NodeId) -> bool {
+    pub(crate) fn prefers(&self, peer: NodeId, other: NodeId) -> bool {
         let cost = |peer| match self.round_trip(peer) {
-            far if far > NEAR && !self.0.servers.lock().contains(&peer) => 32 * far,
+            far if far > NEAR && !self.0.members.lock().servers.contains(&peer) => 32 * far,
             round_trip => round_trip.max(NEAR),
         };
         3 * cost(peer) < cost(other)

@@ -8,13 +8,15 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use meshwork_membership::NodeId;
 use meshwork_store::content::{ContentId, ContentPart, GroupRanges, PageId};
-use meshwork_store::file_value::{FileReference, FileValue};
+use meshwork_store::file_value::{FileReference, FileValue, ReferenceId};
 use meshwork_sync::Key;
 use serde::{Deserialize, Serialize};
 
+use super::figures::RoomUsage;
+
 /// A request to a member that may have a content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum ContentRequest {
+pub(crate) enum ContentRequest {
     /// Return the groups that the member has of each content.
     Held(Vec<ContentId>),
     /// Return a page of hashes.
@@ -44,6 +46,31 @@ pub(super) enum ContentRequest {
     /// A file with this content was purged: read its references now. The answer is `Lacks`. Since
     /// version 6.
     Purged(ContentId),
+    /// Return the use of the member's room. This and all further requests came with version 7.
+    Usage,
+    /// Store an upload for which the asking member has no room. The answer is `Received` or `Lacks`.
+    /// The rest of the stream belongs to this upload.
+    Upload(UploadOffer),
+    /// The next bytes of the upload. There is no answer.
+    Append(#[serde(with = "serde_bytes")] Vec<u8>),
+    /// End the upload, and add this reference to its content. The answer is `Stored`. The content is
+    /// pinned until the stream ends.
+    Finish(ReferenceId),
+    /// Return the number of bytes in an interrupted upload.
+    Received(UploadToken),
+}
+
+/// The name of an upload that a member has passed on.
+pub(crate) type UploadToken = [u8; 16];
+
+/// An upload that a member passes on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UploadOffer {
+    pub(crate) file: Key,
+    /// Absent if the upload ends with its stream.
+    pub(crate) token: Option<UploadToken>,
+    /// The number of bytes that are known to follow.
+    pub(crate) bytes: u64,
 }
 
 /// The reference of a version of a file, for the member that has written it.
@@ -58,8 +85,12 @@ pub struct WrittenReference {
 pub enum KeepWish {
     /// Does the member keep the content?
     Tell,
-    /// Fetch the content if the member does not have it.
+    /// Keep the content as one of its required copies, and fetch it if necessary.
     Take,
+    /// A user has written the content: cache it if the member is a warm server. Since version 7.
+    Written,
+    /// The same for a content that a user has read.
+    Read,
 }
 
 /// The answer of a member.
@@ -74,11 +105,21 @@ pub enum KeepAnswer {
     Later,
     /// The member does not have the content, and has no room for it.
     Lacks,
+    /// The member has the whole content in its cache, so that it is no required copy. It will not delete
+    /// it before a safe place has confirmed another copy. Before version 7, the answer is `Keeps`.
+    Caches,
+}
+
+impl KeepAnswer {
+    /// Whether the member has the whole content, and will not delete the last copy.
+    pub const fn has_content(self) -> bool {
+        matches!(self, Self::Keeps | Self::Caches)
+    }
 }
 
 /// The answer to a request, or a part of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum ContentAnswer<'a> {
+pub(crate) enum ContentAnswer<'a> {
     /// The ranges of groups for each content of the request, at most [`RANGES_MAX`] each.
     Held(Vec<Vec<(u64, u64)>>),
     /// The page.
@@ -102,12 +143,17 @@ pub(super) enum ContentAnswer<'a> {
     Sums(#[serde(borrow, with = "serde_bytes")] Cow<'a, [u8]>),
     /// The file of each key, or nothing if the asking member has to read the key itself.
     Described(Vec<Option<FileValue>>),
+    Usage(RoomUsage),
+    /// The number of bytes that the member has of an upload.
+    Received(u64),
+    /// The content of the upload is durable, and has its reference.
+    Stored(ContentId),
 }
 
 /// The message of a peer is malformed or exceeds a limit. Close the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the peer has sent a malformed message about a content")]
-pub(super) struct MalformedContent;
+pub(crate) struct MalformedContent;
 
 /// Maximum number of contents in one request.
 pub(super) const CONTENTS_MAX: usize = 256;
@@ -121,6 +167,8 @@ pub(super) const PREFERRED_MAX: usize = 16;
 pub(super) const RANGES_MAX: usize = 256;
 /// Number of groups in one frame: 256 KiB. Other frames wait for it.
 pub(super) const PIECE_GROUPS: u64 = 16;
+/// The same size for a piece of an upload.
+pub(super) const APPENDED_BYTES_MAX: usize = 256 << 10;
 /// Maximum number of groups in one request: 16 MiB.
 const GROUPS_MAX: u64 = 1_024;
 
@@ -140,11 +188,11 @@ impl ContentRequest {
         }
     }
 
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         encode(self)
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, MalformedContent> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, MalformedContent> {
         let request = decode(bytes)?;
         let fits = match &request {
             Self::Held(contents) => contents.len() <= CONTENTS_MAX,
@@ -168,6 +216,9 @@ impl ContentRequest {
             }
             Self::Refer(file, _) | Self::File(file) => file.check().is_ok(),
             Self::Copies(roots) => roots.len() <= REFERENCES_MAX,
+            Self::Upload(offer) => offer.file.check().is_ok(),
+            Self::Append(bytes) => bytes.len() <= APPENDED_BYTES_MAX,
+            Self::Usage | Self::Finish(_) | Self::Received(_) => true,
         };
         fits.then_some(request).ok_or(MalformedContent)
     }
@@ -183,13 +234,18 @@ impl<'a> ContentAnswer<'a> {
         Self::Held(ranges.collect())
     }
 
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         encode(self)
     }
 
-    pub(super) fn decode(bytes: &'a Bytes) -> Result<Self, MalformedContent> {
+    pub(crate) fn decode(bytes: &'a Bytes) -> Result<Self, MalformedContent> {
         decode(bytes)
     }
+}
+
+/// Returns the name under which a member stores the upload of another one.
+pub(crate) fn relayed_name(from: NodeId, token: UploadToken) -> Vec<u8> {
+    [b"relayed ", &from.as_bytes()[..], &token].concat()
 }
 
 fn encode(message: &impl Serialize) -> Vec<u8> {
@@ -212,7 +268,6 @@ meshwork_test_formats::pin_format!(
 
 #[cfg(test)]
 mod tests {
-    use meshwork_store::file_value::ReferenceId;
     use proptest::prelude::*;
 
     use super::*;

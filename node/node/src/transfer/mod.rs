@@ -5,6 +5,9 @@
 //! [plan](meshwork_store::internals::TransferPlan) divides the work between them, and each piece is verified
 //! before it is stored, so that a member cannot do more than waste time.
 //!
+//! A content comes to the disk only after its [admission]. Otherwise a read passes through a [window]
+//! in memory, and an upload is [passed on](relay) to a member with room.
+//!
 //! A content is served only to members that may read a file with this content.
 //!
 //! Questions about the members that should keep a content, and about its references, are
@@ -15,6 +18,7 @@
 //! others at the same time. Users can [limit the traffic](traffic).
 #![allow(missing_docs, clippy::missing_errors_doc, reason = "internal")]
 
+mod admission;
 mod asking;
 mod earlier;
 mod errand;
@@ -23,18 +27,25 @@ pub(crate) mod figures;
 mod holder;
 mod links;
 pub(crate) mod loans;
+pub(crate) mod members;
 pub(crate) mod message;
 mod owed;
 mod reader;
+mod relay;
 pub(crate) mod safety;
 mod serve;
 pub(crate) mod traffic;
+mod window;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use admission::ArrivingBytes;
+pub use admission::SpaceGrant;
+pub use admission::{Admission, Newcomer};
+pub(crate) use admission::{SpaceOutlook, SpaceWish};
 use errand::ERRANDS_MAX;
 pub(crate) use errand::{ContentClaim, HolderErrand};
 use fetch::{Fetch, FetchHandle};
@@ -43,21 +54,24 @@ pub(crate) use figures::{ContentTotals, DeletedContent};
 use futures::future::join_all;
 use links::HolderLink;
 use loans::ContentLoans;
+use members::{ContentTier, KnownMembers};
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::blocking;
-use meshwork_membership::NodeId;
+use meshwork_membership::{MemberRole, NodeId};
 use meshwork_net::{ContentStream, Net};
 use meshwork_store::content::{
     ContentId, ContentStore, GROUP_BYTES, GroupRanges, KeptNamespaces, NewContent, StoreContent,
+    StoredContent,
 };
 use meshwork_store::encryption::DataFiles;
 use meshwork_store::internals::{UnfinishedUpload, UnfinishedUploads};
-use meshwork_sync::Key;
+use meshwork_sync::{Key, MemberTier};
 use message::{CONTENTS_MAX, ContentAnswer, ContentRequest};
 pub(crate) use message::{DESCRIBED_MAX, KeepAnswer, KeepWish, WrittenReference};
 use owed::OwedReferences;
-pub(crate) use reader::{ContentReader, FetchContent, FetchProgress, FetchedFile};
-use safety::SafePlaces;
+pub(crate) use reader::{ContentReader, FetchContent, FetchProgress, FetchedFile, ReadPurpose};
+use relay::RelayedUploads;
+pub(crate) use relay::UploadRelay;
 use serve::{ContentServer, ServedContents};
 use tokio::sync::{Notify, Semaphore, broadcast, mpsc, watch};
 use tokio::task::JoinSet;
@@ -88,9 +102,11 @@ struct ContentsState {
     /// The last two contents of files that were used on this node, the latest first.
     versions: Locked<BTreeMap<Key, [ContentId; 2]>>,
     links: Locked<BTreeMap<NodeId, Weak<HolderLink>>>,
-    servers: Locked<BTreeSet<NodeId>>,
-    /// The id of this node, once it knows the servers.
-    me: OnceLock<NodeId>,
+    members: Locked<KnownMembers>,
+    arriving: ArrivingBytes,
+    /// Each window of a reader holds a clone.
+    windows: Arc<()>,
+    relayed: Locked<RelayedUploads>,
     errands: mpsc::Sender<HolderErrand>,
     /// The errands, until the part of the node that runs them has started.
     new_errands: Locked<Option<mpsc::Receiver<HolderErrand>>>,
@@ -104,18 +120,21 @@ struct ContentsState {
     missed: broadcast::Sender<(Key, ContentId)>,
     /// Notified when the node has received news about a member.
     members_changed: Notify,
+    own_duties: Locked<Option<(MemberRole, MemberTier)>>,
     /// The same news for any number of synced folders.
     member_news: watch::Sender<()>,
     stop: CancellationToken,
 }
 
 /// The places of a content.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ContentPlaces {
     /// The number of bytes on this node.
     pub here_bytes: u64,
     /// The number of connected members that have the whole content.
     pub others: usize,
+    /// These members, and this node if it has the whole content.
+    pub holders: Vec<NodeId>,
     /// The largest number of bytes that a connected member has.
     pub other_bytes: u64,
     /// Whether one of these members, or this node, is a safe place with the whole content.
@@ -176,8 +195,10 @@ impl Contents {
             reuses: Semaphore::new(REUSES_MAX),
             versions: Locked::default(),
             links: Locked::default(),
-            servers: Locked::default(),
-            me: OnceLock::new(),
+            members: Locked::default(),
+            arriving: ArrivingBytes::default(),
+            windows: Arc::default(),
+            relayed: Locked::default(),
             errands,
             new_errands: Locked::new(Some(new_errands)),
             leaving: Locked::default(),
@@ -187,6 +208,7 @@ impl Contents {
             owed: Arc::new(OwedReferences::read(files)),
             missed,
             members_changed: Notify::new(),
+            own_duties: Locked::default(),
             member_news: watch::Sender::new(()),
             stop,
         }))
@@ -232,24 +254,6 @@ impl Contents {
     /// Lets synced folders retry the contents that were unreachable.
     pub(crate) fn wake_folders(&self) {
         self.0.member_news.send_replace(());
-    }
-
-    pub(crate) fn set_servers(&self, me: NodeId, servers: BTreeSet<NodeId>) {
-        *self.0.servers.lock() = servers;
-        self.0.me.get_or_init(|| me);
-    }
-
-    /// Returns all servers, including those that are down.
-    pub fn servers(&self) -> BTreeSet<NodeId> {
-        self.0.servers.lock().clone()
-    }
-
-    /// Whether a content is safe if this member stores it. No place is safe before the node knows
-    /// the servers.
-    pub fn is_safe_on(&self, keeper: NodeId) -> bool {
-        let servers = &self.0.servers.lock();
-        let places = self.0.me.get().map(|&me| SafePlaces { me, servers });
-        places.is_some_and(|it| it.contains(keeper))
     }
 
     /// Returns a receiver that changes with all later news about members.
@@ -308,12 +312,6 @@ impl Contents {
         .await?
     }
 
-    /// Refuses bytes for which the disk has no room.
-    pub(crate) async fn check_room(&self, bytes: u64) -> Result<(), StoreContent> {
-        let store = Arc::clone(&self.0.store);
-        blocking(move || store.check_room(bytes)).await?
-    }
-
     /// Returns the number of bytes for which the disk has room.
     pub async fn free_bytes(&self) -> io::Result<u64> {
         let store = Arc::clone(&self.0.store);
@@ -330,18 +328,15 @@ impl Contents {
     /// Returns a reader of a content, wherever it is.
     pub(crate) async fn open(&self, id: ContentId) -> io::Result<ContentReader> {
         let store = Arc::clone(&self.0.store);
-        let opened = blocking(move || {
-            let content = store.find_or_create(id)?;
-            if content.has_all() {
-                store.note_use(id);
-            }
-            Ok::<_, io::Error>(content)
-        });
-        Ok(ContentReader::new(self.clone(), opened.await??))
+        let found = blocking(move || store.find(id)).await??;
+        Ok(ContentReader::new(self.clone(), id, found))
     }
 
-    /// Returns the number of bytes that this node has of an upload that can be continued.
+    /// Returns the number of bytes of an upload that can be continued through this node.
     pub async fn received(&self, upload: Vec<u8>) -> Result<u64, StoreContent> {
+        if let Some(relayed) = self.relayed_bytes(&upload).await {
+            return relayed;
+        }
         let store = Arc::clone(&self.0.store);
         blocking(move || store.received(&upload)).await?
     }
@@ -362,8 +357,12 @@ impl Contents {
                     ..ContentPlaces::default()
                 })
                 .collect();
-            if self.0.me.get().is_some_and(|me| self.is_safe_on(*me)) {
-                for (place, id) in found.iter_mut().zip(contents) {
+            let me = self.0.members.lock().me;
+            for (place, id) in found.iter_mut().zip(contents) {
+                place
+                    .holders
+                    .extend(me.filter(|_| place.here_bytes == id.bytes));
+                if me.is_some_and(|it| self.is_safe_on(it)) {
                     place.note_safe(place.here_bytes, id);
                 }
             }
@@ -376,7 +375,10 @@ impl Contents {
                 let (is_safe, answer) = (self.is_safe_on(*peer), answer.unwrap_or_default());
                 for ((place, id), held) in found.iter_mut().zip(contents).zip(answer) {
                     let all = 0..id.shape().groups();
-                    place.others += usize::from(held.covers(&all));
+                    if held.covers(&all) {
+                        place.others += 1;
+                        place.holders.push(*peer);
+                    }
                     let bytes = id.bytes.min(held.count() * GROUP_BYTES);
                     place.other_bytes = place.other_bytes.max(bytes);
                     if is_safe {
@@ -387,6 +389,14 @@ impl Contents {
             places.append(&mut found);
         }
         places
+    }
+
+    /// Returns the hottest tier that has a content, or `None` in a mesh without cold storage. A content
+    /// without a reachable holder is presumed to be cold.
+    pub fn tier_at(&self, places: &ContentPlaces) -> Option<ContentTier> {
+        let has_cold = !self.0.members.lock().cold.is_empty();
+        let tiers = places.holders.iter().filter_map(|it| self.tier_of(*it));
+        tiers.min().or(has_cold.then_some(ContentTier::Cold))
     }
 
     /// Asks a member for the groups that it has of some contents.
@@ -405,21 +415,25 @@ impl Contents {
         Some(held.collect())
     }
 
+    /// Whether a content is being fetched into the store.
+    fn is_fetching(&self, id: ContentId) -> bool {
+        let fetches = self.0.fetches.lock();
+        fetches.get(&id).is_some_and(|it| it.strong_count() > 0)
+    }
+
     /// Returns the fetch of a content, and begins it if there is none.
-    fn fetch(&self, reader: &ContentReader) -> Arc<FetchHandle> {
-        let begin = || {
-            Fetch::begin(
-                self.clone(),
-                Arc::clone(reader.content()),
-                reader.file.clone(),
-            )
-        };
-        if reader.is_lent {
+    fn fetch(
+        &self,
+        content: &Arc<StoredContent>,
+        file: Option<Arc<FetchedFile>>,
+    ) -> Arc<FetchHandle> {
+        let begin = || Fetch::begin(self.clone(), Arc::clone(content), file);
+        if !content.is_in_store() {
             return begin();
         }
         let mut fetches = self.0.fetches.lock();
         fetches.retain(|_, fetch| fetch.strong_count() > 0);
-        let id = reader.content().id();
+        let id = content.id();
         if let Some(fetch) = fetches.get(&id).and_then(Weak::upgrade) {
             return fetch;
         }

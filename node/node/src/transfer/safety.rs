@@ -9,7 +9,7 @@ use meshwork_sync::internals::HouseholdBug;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SafePlaces<'a> {
     pub(crate) me: NodeId,
-    /// All servers, including those that are down.
+    /// All servers, including those that are down. With servers, cold members count as such.
     pub(crate) servers: &'a BTreeSet<NodeId>,
 }
 

@@ -10,7 +10,9 @@ use meshwork_base::locked::Locked;
 use meshwork_base::platform::blocking;
 use meshwork_membership::NodeId;
 use meshwork_net::{ContentSender, ContentStream};
-use meshwork_store::content::{ContentId, ContentStore, GroupRanges, ReadContent, StoredContent};
+use meshwork_store::content::{
+    ContentId, ContentStore, GroupRanges, PageId, ReadContent, StoredContent,
+};
 use meshwork_sync::Key;
 use tokio::sync::{Semaphore, broadcast, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
@@ -18,7 +20,7 @@ use tokio::time::{Instant, timeout};
 use super::errand::{ContentClaim, HolderErrand, run_errand};
 use super::figures::ContentFigures;
 use super::loans::ContentLoans;
-use super::message::{ContentAnswer, ContentRequest, PIECE_GROUPS};
+use super::message::{ContentAnswer, ContentRequest, PIECE_GROUPS, UploadToken, relayed_name};
 use super::traffic::ContentTraffic;
 use super::{LOST_AFTER, held_here};
 
@@ -98,18 +100,18 @@ impl ContentServer {
     }
 
     /// Answers the requests of a stream until it ends.
-    pub(super) async fn serve(mut self, stream: ContentStream) {
-        let ContentStream {
-            peer,
-            mut sender,
-            mut receiver,
-        } = stream;
-        while let Ok(Some(frame)) = receiver.next_within(IDLE_MAX).await {
+    pub(super) async fn serve(mut self, mut stream: ContentStream) {
+        let peer = stream.peer;
+        while let Ok(Some(frame)) = stream.receiver.next_within(IDLE_MAX).await {
             let request = match ContentRequest::decode(&frame) {
+                Ok(ContentRequest::Upload(offer)) => {
+                    let errand = HolderErrand::Relayed(offer, Box::new(stream));
+                    return drop(self.served.errands.send(errand).await);
+                }
                 Ok(request) => request,
                 Err(error) => return tracing::debug!(%peer, %error, "a stream was closed"),
             };
-            let answered = self.answer(peer, request, &mut sender).await;
+            let answered = self.answer(peer, request, &mut stream.sender).await;
             if let Err(error) = answered {
                 return tracing::debug!(%peer, %error, "a content was not sent");
             }
@@ -131,24 +133,8 @@ impl ContentServer {
             ContentRequest::Turn(id, preferred) => {
                 self.give_turn((id, from), &preferred, sender).await
             }
-            ContentRequest::Sums(id, page) => {
-                let sums = match self.find(id, from).await? {
-                    Some(content) => self.read(move || content.sums(page).ok()).await?,
-                    None => None,
-                };
-                let answer = sums.map_or(ContentAnswer::Lacks, |it| ContentAnswer::Sums(it.into()));
-                sender.send(&answer.encode()).await
-            }
-            ContentRequest::Page(id, page) => {
-                let found = match self.find(id, from).await? {
-                    Some(content) => self.read(move || content.read_page(page)).await?,
-                    None => None,
-                };
-                let answer = found.map_or(ContentAnswer::Lacks, |page| {
-                    ContentAnswer::Page(page.into())
-                });
-                sender.send(&answer.encode()).await
-            }
+            ContentRequest::Sums(id, page) => self.send_sums((id, from), page, sender).await,
+            ContentRequest::Page(id, page) => self.send_page((id, from), page, sender).await,
             ContentRequest::Groups(id, first, count) => {
                 self.send_groups((id, from), first..first + count, sender)
                     .await
@@ -183,7 +169,58 @@ impl ContentServer {
                 let errand = |answer| HolderErrand::Copies { roots, answer };
                 self.pass_on(errand, ContentAnswer::Copies, sender).await
             }
+            ContentRequest::Usage => {
+                let usage = ContentAnswer::Usage(self.served.figures.usage());
+                sender.send(&usage.encode()).await
+            }
+            ContentRequest::Received(token) => self.send_received(from, token, sender).await,
+            ContentRequest::Upload(_) | ContentRequest::Append(_) | ContentRequest::Finish(_) => {
+                Err(io::Error::other("the stream has no upload"))
+            }
         }
+    }
+
+    async fn send_sums(
+        &mut self,
+        (id, from): (ContentId, NodeId),
+        page: u64,
+        sender: &mut ContentSender,
+    ) -> io::Result<()> {
+        let sums = match self.find(id, from).await? {
+            Some(content) => self.read(move || content.sums(page).ok()).await?,
+            None => None,
+        };
+        let answer = sums.map_or(ContentAnswer::Lacks, |it| ContentAnswer::Sums(it.into()));
+        sender.send(&answer.encode()).await
+    }
+
+    async fn send_page(
+        &mut self,
+        (id, from): (ContentId, NodeId),
+        page: PageId,
+        sender: &mut ContentSender,
+    ) -> io::Result<()> {
+        let found = match self.find(id, from).await? {
+            Some(content) => self.read(move || content.read_page(page)).await?,
+            None => None,
+        };
+        let answer = found.map_or(ContentAnswer::Lacks, |it| ContentAnswer::Page(it.into()));
+        sender.send(&answer.encode()).await
+    }
+
+    /// Sends the length of an interrupted upload, or `Lacks` while another stream continues it.
+    async fn send_received(
+        &self,
+        from: NodeId,
+        token: UploadToken,
+        sender: &mut ContentSender,
+    ) -> io::Result<()> {
+        let store = Arc::clone(self.store());
+        let name = relayed_name(from, token);
+        let received = self.read(move || store.received(&name)).await?;
+
+        let answer = received.map_or(ContentAnswer::Lacks, ContentAnswer::Received);
+        sender.send(&answer.encode()).await
     }
 
     async fn send_held(

@@ -1,5 +1,6 @@
 //! Files.
 
+use meshwork_node::ContentTier;
 use serde::{Deserialize, Serialize};
 
 use super::bytes::Bytes;
@@ -13,7 +14,7 @@ pub struct FileWritten {
     /// The length of the content.
     pub bytes: u64,
     /// The number of replicas that have the name and the hash on their disks. The content is on this
-    /// node.
+    /// node, or on another member if this node has no room.
     pub acknowledged: usize,
 }
 
@@ -76,6 +77,33 @@ pub struct FilePlaces {
     pub here_bytes: u64,
     /// The number of other connected members that have the whole content.
     pub members: usize,
+    /// The hottest tier that has the whole content. Absent in a mesh without cold storage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tier: Option<ContentTier>,
+}
+
+/// A member with the whole content of a file.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ContentCopy {
+    /// The id of the member.
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// The tier of its copy.
+    pub tier: ContentTier,
+}
+
+/// The tier of a file, and the copies of its content.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct FileTier {
+    /// The hottest tier that has the whole content. It is `cold` if no connected member has it.
+    pub tier: ContentTier,
+    /// The copies on this node and on connected members.
+    pub copies: Vec<ContentCopy>,
 }
 
 /// Unfinished uploads on one node.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
+use meshwork_node::RoomReport;
 pub use meshwork_node::internals::backup::{ArchiveProgress, ArchiveStatus, LossAnswer};
 use meshwork_node::sagas::FailingService;
 use meshwork_protocol::internals::ZoneBacklog;
@@ -101,6 +102,9 @@ pub struct NodeReport {
     /// The losses of machines that each part of the data survives.
     #[serde(default)]
     pub losses: Vec<LossAnswer>,
+    /// With `room=1`: the used and the free room of the members.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub room: Option<RoomReport>,
     /// The parts for which the node waits in vain. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hanging: Vec<HangingPart>,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::files::FileTier;
 use super::members::KeyPlaces;
 
 /// The members that store a key.
@@ -20,6 +21,9 @@ pub struct KeyCopies {
     /// The names of the writers by their replica ids, if they are known and the token may see them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub writers: BTreeMap<String, String>,
+    /// The places of the content, if the key is a file of more than 64 KiB in a mesh with cold storage.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub content: Option<FileTier>,
 }
 
 /// The version of one copy of a key.

@@ -196,14 +196,7 @@ pub(super) async fn send(
         let length = range.end - range.start;
         let body = match *method == Method::HEAD {
             true => Body::empty(),
-            false => {
-                let reader = reader.await?;
-                // A player asks for a range up to the end, and may need only its beginning.
-                if status == StatusCode::OK {
-                    reader.check_room().await?;
-                }
-                content_of(reader, &range).await?
-            }
+            false => content_of(reader.await?, &range).await?,
         };
         let mut response = (status, body).into_response();
         describe(info, response.headers_mut());
@@ -237,13 +230,14 @@ pub(super) async fn put(
     let bytes = announced(&headers).unwrap_or_default();
     entry.check(&rule, bytes).await?;
 
+    let upload = entry.upload()?.expecting(bytes);
     let (upload, body) = match name {
         Some(name) => {
             let body = counted(body, entry.arrivals(&name));
             let begun = asked.from.unwrap_or_default();
-            (entry.upload()?.named(name, begun).await?, body)
+            (upload.named(name, begun).await?, body)
         }
-        None => (entry.upload()?, body),
+        None => (upload, body),
     };
     let content = receive(upload, body).await?.finish().await?;
     let (info, written) = entry.put(content, &properties, rule).await?;

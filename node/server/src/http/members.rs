@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use meshwork_membership::{MemberRole, NodeId};
 use meshwork_net::Address;
+use meshwork_node::MemberTier;
+use meshwork_node::internals::admin::is_cold;
 use meshwork_node::internals::admin::{self, plan_failover, zone_backlogs, zone_risks};
 use meshwork_node::internals::backup::{archive_statuses, loss_answers};
 use meshwork_node::{RemoveError, RequestError};
@@ -180,9 +182,19 @@ impl From<RemoveZones> for DoorFailure {
 pub(super) struct WantedRole {
     /// The name of the member, its id, or a unique prefix of the id.
     member: String,
-    /// `server` for a machine that stays on, or `member`.
-    #[cfg_attr(test, schemars(with = "String", extend("enum" = ["server", "member"])))]
-    role: MemberRole,
+    /// `server` for a machine that stays on, `cold` for cold storage, or `member` for neither.
+    #[cfg_attr(test, schemars(with = "String", extend("enum" = ["server", "member", "cold"])))]
+    role: WantedDuty,
+}
+
+/// A role, or the mark of cold storage.
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum WantedDuty {
+    Server,
+    Member,
+    Ephemeral,
+    Cold,
 }
 
 pub(super) async fn role(
@@ -191,7 +203,19 @@ pub(super) async fn role(
 ) -> JsonResult<NamedMember> {
     let status = door.status().await?;
     let member = status.find(&wanted.member)?;
-    door.mesh.set_role(id_of(member)?, wanted.role).await?;
+    let (mesh, id) = (&door.mesh, id_of(member)?);
+    match wanted.role {
+        WantedDuty::Server => mesh.set_role(id, MemberRole::Server).await?,
+        WantedDuty::Ephemeral => mesh.set_role(id, MemberRole::Ephemeral).await?,
+        WantedDuty::Cold => mesh.set_tier(id, MemberTier::Cold).await?,
+        WantedDuty::Member => {
+            mesh.set_role(id, MemberRole::Member).await?;
+            // A mesh without cold storage stores no tiers.
+            if is_cold(mesh, id).await {
+                mesh.set_tier(id, MemberTier::Ordinary).await?;
+            }
+        }
+    }
     Ok(Json(NamedMember {
         id: member.id.clone(),
         name: member.name.clone(),

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use meshwork_net::{NetStats, RefuseReason};
+use meshwork_node::RoomUsage;
 use meshwork_node::internals::fleet::LeafCounts;
 use meshwork_node::internals::sagas::{CallCount, CalledServices};
 use meshwork_node::strong::StrongStatus;
@@ -131,6 +132,22 @@ pub(super) fn zones(zones: &BTreeMap<String, ZoneBacklog>) -> String {
         /// File contents on this node without a confirmed copy in a zone.
         gauge meshwork_zone_backlog_contents by to_zone:
             zones().map(|(zone, it)| (zone, it.contents));
+    }
+    page.text
+}
+
+/// Returns the part of the page about the room for contents, and about their use.
+pub(super) fn room(usage: &RoomUsage) -> String {
+    let mut page = Page::default();
+    let cold_reads = usage.reads.saturating_sub(usage.warm_reads);
+    metrics! { page
+        /// The part of the room that is free for further required copies.
+        gauge meshwork_files_room_free_bytes: usage.free_bytes();
+        /// Space on this node for further copies of contents.
+        gauge meshwork_files_cache_bytes: usage.cache_bytes;
+        /// Reads of files: warm found the content on this node, cold fetched it from a member.
+        counter meshwork_files_reads_total by tier:
+            [("warm", usage.warm_reads), ("cold", cold_reads)];
     }
     page.text
 }

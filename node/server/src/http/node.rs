@@ -7,18 +7,19 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use meshwork_membership::NodeId;
 use meshwork_net::{NetStats, RefuseReason};
-use meshwork_node::TicketTerms;
 use meshwork_node::internals::access::Access;
 use meshwork_node::internals::admin::{
-    describe_late_renewals, describe_rollback, link_rates, zone_backlogs,
+    describe_late_renewals, describe_rollback, link_rates, own_usage, zone_backlogs,
 };
 use meshwork_node::internals::backup::{archive_statuses, loss_answers};
 use meshwork_node::internals::fleet::bind_ticket;
 use meshwork_node::internals::mesh::unsafe_contents;
+use meshwork_node::{RoomReport, TicketTerms};
 use meshwork_protocol::Status;
 use serde::Deserialize;
 
 use super::fleet::{append_grants, gateways};
+use super::request::is_one;
 use super::status::JSON;
 use super::tally::reason_name;
 use super::tokens::grants;
@@ -97,15 +98,45 @@ async fn has_service(
     }
 }
 
-pub(super) async fn status(door: Door) -> JsonResult<NodeReport> {
+/// Earlier releases have ignored all parameters, so unknown ones still are.
+#[derive(Debug, Default, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub(super) struct StatusQuery {
+    /// `1`: ask the connected members for their room. A silent member delays the answer by a second.
+    room: Option<u8>,
+}
+
+pub(super) async fn status(
+    door: Door,
+    Parameters(query): Parameters<StatusQuery>,
+) -> JsonResult<NodeReport> {
     let mesh = &door.mesh;
+    let room = match is_one("room", query.room)? {
+        true => mesh.room().await,
+        false => None,
+    };
+
     let status = door.status().await?;
     let me = status.members.iter().find(|member| member.me);
     let neighbours = mesh.neighbours().await.unwrap_or_default();
     let availability = mesh.availability().await.unwrap_or_default();
+    let mut losses = loss_answers(mesh, &status, &availability).await;
+    let has_cold = |room: &&RoomReport| room.members.iter().any(|it| it.cold);
+    if room
+        .as_ref()
+        .filter(has_cold)
+        .is_some_and(|it| it.short_files > 0)
+    {
+        for answer in &mut losses {
+            answer.note_missing_copies("they have fewer copies than required");
+        }
+    }
+
     Ok(Json(NodeReport {
-        losses: loss_answers(mesh, &status, &availability).await,
+        losses,
         hanging: hangs::find(&door).await,
+        room,
         undelivered_bytes: unsafe_contents(mesh).bytes,
         id: mesh.id().to_string(),
         name: me.map(|me| me.name.clone()).unwrap_or_default(),
@@ -174,6 +205,7 @@ pub(super) async fn metrics(door: Door) -> Response {
         + &metrics::mesh_links(&links)
         + &metrics::hanging(&hangs::find(&door).await);
     let mut page = page + &metrics::zones(&zone_backlogs(&door.mesh).await);
+    page += &metrics::room(&own_usage(&door.mesh).unwrap_or_default());
     if let Some((status, replicas)) = status.zip(door.mesh.availability().await) {
         page += &metrics::losses(&loss_answers(&door.mesh, &status, &replicas).await);
     }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use meshwork_crdt::Merges;
 use meshwork_node::internals::files::{FileEntry, FileRule};
-use meshwork_node::internals::holders::{HeldPart, HolderPlan};
+use meshwork_node::internals::holders::{HeldPart, HolderMap, HolderPlan, HolderSeat, SpaceLimits};
 use meshwork_node::internals::transfer::{KeepAnswer, KeepWish};
 use meshwork_node::setup::{self, SetupOptions};
 use meshwork_node::{ByteSize, FileError, NetworkCost, Options, Settings};
@@ -424,7 +424,17 @@ fn an_earlier_version_needs_room_like_any_content() {
     let [earlier, other] =
         [[1; 32], [2; 32]].map(|root| meshwork_store::content::ContentId { root, bytes });
     assert!(!plan.reserve(earlier));
-    plan.set_room(bytes);
+    plan.set_map(HolderMap::new([HolderSeat {
+        id: member,
+        seat: meshwork_dht::Seat::new("", 1),
+        is_away: false,
+        is_full: false,
+    }]));
+    plan.ledger.set_limits(SpaceLimits {
+        room_bytes: bytes,
+        cache_bytes: 0,
+        disk_bytes: u64::MAX,
+    });
     assert!(plan.reserve(earlier));
     let answer = plan.answer(member, (other, HeldPart::Less), KeepWish::Take);
     assert_eq!(answer, KeepAnswer::Lacks);

@@ -32,6 +32,7 @@ pub(crate) use act::Act;
 pub use bulk::{BulkJob, BulkWork};
 pub use fault::Fault;
 pub use files::household::run_household;
+pub use files::tiers::run_tiers;
 #[cfg(feature = "planted")]
 pub use hunt::{Caught, Hunt, hunt};
 pub(crate) use leaves::has_reused_dots;

@@ -1,6 +1,6 @@
 //! Holders on a simulated network, which look after a few contents in any order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_base::splitmix::{STEP, mix};
 use meshwork_dht::Seat;
@@ -8,6 +8,7 @@ use meshwork_dht::Seat;
 use super::super::map::HolderSeat;
 use super::*;
 use crate::holders::map::COPIES;
+use crate::holders::space::SpaceLimits;
 
 const NODES: u8 = 5;
 const CONTENTS: u8 = 4;
@@ -76,6 +77,14 @@ fn content(number: u8) -> ContentId {
     }
 }
 
+fn room(room_bytes: u64) -> SpaceLimits {
+    SpaceLimits {
+        room_bytes,
+        cache_bytes: 0,
+        disk_bytes: u64::MAX,
+    }
+}
+
 fn map() -> HolderMap {
     HolderMap::new((0..NODES).map(|number| HolderSeat {
         id: node(number),
@@ -108,7 +117,7 @@ impl Holders {
     fn start(&mut self, node: NodeId) {
         let mut plan = HolderPlan::new(node);
         plan.set_map(map());
-        plan.set_room(1_000_000);
+        plan.ledger.set_limits(room(1_000_000));
         self.plans.insert(node, plan);
         self.sent.retain(|sent| match sent {
             Sent::Wish { from, .. } => *from != node,
@@ -369,7 +378,7 @@ fn a_member_without_room_is_passed_over() {
         plan.answer(node(1), nothing, KeepWish::Take),
         KeepAnswer::Lacks
     );
-    plan.set_room(150_000);
+    plan.ledger.set_limits(room(150_000));
     for _ in 0..2 {
         let answer = plan.answer(node(1), nothing, KeepWish::Take);
         assert_eq!(answer, KeepAnswer::Takes);

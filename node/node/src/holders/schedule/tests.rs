@@ -265,3 +265,17 @@ fn a_server_does_not_wait_for_a_laptop_that_sleeps_or_refuses() {
     server.examine(NEEDED, Some(KeepAnswer::Lacks));
     assert!(!server.waits());
 }
+
+#[test]
+fn an_eviction_of_a_content_in_work_follows_that_work() {
+    let (now, photo) = (Instant::now(), content(9, 9));
+    let mut schedule = CareSchedule::new(now);
+    schedule.add(now, photo, HolderAim::Spread);
+    assert!(schedule.poll(now).is_some());
+
+    schedule.add(now, photo, HolderAim::Evict);
+    assert_eq!(schedule.poll(now), None);
+    schedule.handle_end(now, photo.id, CareResult::Safe);
+    let eviction = ScheduledCare::LookAfter(photo, HolderAim::Evict);
+    assert_eq!(schedule.poll(now), Some(eviction));
+}

@@ -47,7 +47,7 @@ function reached() {
 
 // ---- Sections that are refreshed while the page is visible ----
 const parts = {
-  'status': { every: 2000, within: 'health', show: showStatus },
+  'status': { every: 2000, within: 'health', read: () => call('GET', 'status?room=1'), show: showStatus },
   'placement': { every: 30000, within: 'partitions', show: showPlacement },
   'strong/status': { every: 6000, within: 'strong', show: showStrong },
   'history': { every: 30000, within: 'usage', show: showHistory },

@@ -46,8 +46,16 @@ function showFile(value) {
   const image = el('img', { alt: `The image ${name}`, load: ({ target }) => URL.revokeObjectURL(target.src) });
   const isShown = type.startsWith('image/') && bytes <= SHOWN_BYTES_MAX;
   if (isShown) load(href => { image.src = href; });
-  return el('div', { className: 'kind' }, isShown ? image : null, said,
+  const tier = el('small');
+  if ([...spaces.values()].some(({ cold }) => cold)) showTier(tier, key);
+  return el('div', { className: 'kind' }, isShown ? image : null, said, tier,
     bytes <= SAVED_BYTES_MAX ? button('Save as a file', save, { className: 'plain' }) : copyable(`meshwork files get ${shellWord(key)}`));
+}
+
+/** Names the tier of a file, and the members with its content. A failure leaves the place empty. */
+async function showTier(place, key) {
+  const { content } = await call('GET', `where/${address(key)}`).catch(() => ({}));
+  if (content) setText(place, `${content.tier}, on ${listed(content.copies.map(({ name }) => name)) || 'no member that is online'}`);
 }
 
 /** Writes a file of the user as the value of the open key. */

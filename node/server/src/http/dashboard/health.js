@@ -1,12 +1,13 @@
 // ---- Health: the worst problem with its cure, then the others ----
 let members = new Map();
 let shares = {};
+let spaces = new Map();
 let strongSpaces = new Set();
 const isGone = member => member.state === 'left' || member.state === 'removed';
 const memberName = id => members.get(id)?.name ?? id.slice(0, 12);
 const WEIGHT = ['bad', 'warn', 'busy', 'note'];
 
-function showStatus({ mesh, name, version, pid, net, status, availability, failing_services: failing = [], archives = [], hanging = [], neighbours = {}, unreplicated = 0, undelivered_bytes: undelivered = 0, losses = [] }) {
+function showStatus({ mesh, name, version, pid, net, status, availability, failing_services: failing = [], archives = [], hanging = [], neighbours = {}, unreplicated = 0, undelivered_bytes: undelivered = 0, losses = [], room }) {
   const there = status.members.filter(member => !isGone(member));
   const online = there.filter(member => member.state === 'alive').length;
   document.title = `${mesh} on ${name} · Meshwork`;
@@ -14,7 +15,8 @@ function showStatus({ mesh, name, version, pid, net, status, availability, faili
   setText($('seen'), `on ${name}`);
   strongSpaces = new Set(status.strong.namespaces);
   shares = availability?.members ?? {};
-  const problems = [...findProblems(status, there, failing, availability, archives), ...hanging.map(({ text }) => ({ level: 'warn', text: `Hanging: ${text}.` })), ...neighbourNotes(there, neighbours, unreplicated), ...contentNotes(there, undelivered), ...lossProblems(losses)].sort((a, b) => WEIGHT.indexOf(a.level) - WEIGHT.indexOf(b.level));
+  spaces = new Map(room?.members.map(space => [space.id, space]));
+  const problems = [...findProblems(status, there, failing, availability, archives), ...hanging.map(({ text }) => ({ level: 'warn', text: `Hanging: ${text}.` })), ...neighbourNotes(there, neighbours, unreplicated), ...contentNotes(there, undelivered), ...lossProblems(losses), ...(room?.problems ?? []).map(text => ({ level: 'warn', text: asSentence(text) }))].sort((a, b) => WEIGHT.indexOf(a.level) - WEIGHT.indexOf(b.level));
   const [worst] = problems;
   const isCalm = !worst || worst.level === 'note';
   $('light').className = isCalm ? 'good' : worst.level;

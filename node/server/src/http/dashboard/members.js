@@ -45,6 +45,7 @@ function fillMember(item, member) {
     'Partitions': member.storage && `${count(member.partitions)} of 4,096`,
     'To send': !member.me && (lag(member) || 'nothing'),
     'Role': shares[member.id]?.role,
+    ...roomRows(spaces.get(member.id) ?? {}),
     'Zone': member.zone,
     'Power': member.battery && 'battery',
     'Rights': member.may && `${member.may.join(', ') || 'none'}${member.refused_changes ? `; ${many(member.refused_changes, 'change')} refused` : ''}`,
@@ -58,6 +59,17 @@ function fillMember(item, member) {
   if (acts.dataset.question === question) return;
   acts.dataset.question = question;
   acts.replaceChildren(...canGo ? [sureButton('Remove from the mesh', question, () => removeMember(member.id))] : []);
+}
+
+/** Returns the facts about the contents of files on a member. */
+function roomRows({ cold, full, usage }) {
+  const free = usage && Math.max(0, usage.room_bytes - usage.kept_bytes);
+  return {
+    'Tier': cold && 'cold storage',
+    'Room': usage ? `${size(usage.kept_bytes)} used, ${full ? 'full' : `${size(free)} free`}` : full && 'full',
+    'Cached': usage?.cached_bytes && size(usage.cached_bytes),
+    'Warm reads': usage?.reads && `${Math.round(100 * usage.warm_reads / usage.reads)}% of ${count(usage.reads)}`,
+  };
 }
 
 /** Returns whether a member has a connection problem, and a description of its connection. */

@@ -66,6 +66,7 @@ routes! {
 
     /// The state of the node, its members and its data
     GET "/v1/status" => node::status, Node, Everywhere(Read), About::default()
+        .query::<node::StatusQuery>()
         .answer::<NodeReport>("The state.");
 
     /// Test the connections to other members
@@ -125,9 +126,10 @@ routes! {
         .body::<members::ZoneRemoval>()
         .answer::<ZonesRemoved>("The members, and the cost of their loss.").fails(&[404]);
 
-    /// Make a member a server, or an ordinary member again
+    /// Make a member a server, cold storage, or an ordinary member again
     ///
-    /// Replicas are placed on servers first. A member that is offline takes the role on when it
+    /// Replicas are placed on servers first, and the contents of files on cold storage. `cold` keeps
+    /// the role of a server. A member that is offline takes the role on when it
     /// returns. 409 `bad_role`: the member has left, is ephemeral, or holds no replicas.
     POST "/v1/members/role" => members::role, Node, Everywhere(Admin), About::default()
         .body::<members::WantedRole>()

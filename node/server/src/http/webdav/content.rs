@@ -126,7 +126,8 @@ async fn store(
     let length = length.and_then(|length| length.to_str().ok()?.parse().ok());
     let length = announced(headers).or(length).unwrap_or_default();
     entry.check(&FileRule::None, length).await?;
-    let content = receive(entry.upload()?, body).await?.finish().await?;
+    let upload = entry.upload()?.expecting(length);
+    let content = receive(upload, body).await?.finish().await?;
     let mut version = entry.version(content, &properties(place, headers));
     if let Some(before) = before {
         version.file.executable = before.executable;

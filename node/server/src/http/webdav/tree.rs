@@ -111,7 +111,7 @@ pub(super) async fn delete(client: &DavClient, place: &DavPlace, headers: &Heade
         here.keep(&place.parent()).await;
         Ok::<(), DoorFailure>(())
     };
-    complete(client, deletion).await?;
+    complete(client, Box::pin(deletion)).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 

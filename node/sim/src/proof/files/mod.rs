@@ -4,11 +4,12 @@
 //! The plan of the holders, the references and the store of contents are those of real nodes. The
 //! simulation replaces the service around them, and copies contents without a network protocol.
 
+mod host;
 pub(super) mod household;
+pub(super) mod tiers;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,19 +18,19 @@ use meshwork_dht::Seat;
 use meshwork_membership::NodeId;
 use meshwork_node::internals::files::{FileEntry, FileRule, FoundFile, new_reference};
 use meshwork_node::internals::holders::{
-    COPIES, CareResult, ContentNeed, HeldPart, HolderAim, HolderMap, HolderOutput, HolderPlan,
-    HolderSeat, may_need, read_references, retire,
+    COPIES, CareResult, ContentNeed, HolderAim, HolderMap, HolderOutput, HolderPlan, HolderSeat,
+    may_need, read_references, retire,
 };
 use meshwork_node::internals::transfer::{KeepAnswer, KeepWish};
 use meshwork_node::{Mesh, Options};
-use meshwork_store::content::{
-    ContentId, ContentStore, ListedContent, PinnedContent, StoredContent,
-};
+use meshwork_store::content::{ContentId, ContentStore, ListedContent, PinnedContent};
 use meshwork_store::file_value::{FileBody, FileValue};
 use meshwork_sync::{Key, Level, NamespaceSetting};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
+use self::host::FileHost;
+use self::tiers::TierLayout;
 use super::fault::Fault;
 use super::schedule::Planned;
 use crate::content_disk::SimContentDisk;
@@ -48,20 +49,10 @@ pub(super) struct FileBook {
     safe: RefCell<BTreeSet<ContentId>>,
     lasting: RefCell<BTreeSet<ContentId>>,
     servers: BTreeSet<NodeId>,
-}
-
-/// The contents on one machine.
-#[derive(Debug)]
-struct FileHost {
-    disk: SimContentDisk,
-    store: Arc<ContentStore>,
-    /// The files of a synced folder. The node can send them, and promises nothing about them.
-    lent: BTreeMap<ContentId, Arc<StoredContent>>,
-    /// The contents that the plan has reported as safe in this run of the process.
-    safe: BTreeSet<ContentId>,
-    plan: HolderPlan,
-    /// The run of the process that uses them.
-    run: u64,
+    /// Without a layout, all disks are unlimited.
+    layout: Option<TierLayout>,
+    /// The number of fetches for other members, and of deletions.
+    moves: Cell<u64>,
 }
 
 /// A process on a machine.
@@ -128,6 +119,8 @@ impl FileBook {
             safe: RefCell::default(),
             lasting: RefCell::default(),
             servers,
+            layout: None,
+            moves: Cell::new(0),
         }
     }
 
@@ -145,64 +138,6 @@ impl FileBook {
         let mut hosts = self.hosts.borrow_mut();
         let host = hosts.get_mut(&at.machine)?;
         (host.run == at.run).then(|| work(host))
-    }
-}
-
-impl FileHost {
-    /// Opens the contents on a disk.
-    fn open(disk: SimContentDisk, id: NodeId, run: u64) -> Self {
-        let store = ContentStore::on(Arc::new(disk.clone()), Path::new("/"), |_| Ok(u64::MAX));
-        // The ciphertext is random, but no decision depends on it.
-        let is_encrypted = id.as_bytes().iter().fold(0, |sum, byte| sum ^ byte) % 2 == 0;
-        let store = store.with_cipher(
-            is_encrypted.then(|| meshwork_store::encryption::Cipher::new(id.as_bytes())),
-        );
-        store.clean_uploads();
-        store.clean_parts();
-        let mut plan = HolderPlan::new(id);
-        plan.set_room(u64::MAX);
-        Self {
-            disk,
-            store: Arc::new(store),
-            lent: BTreeMap::new(),
-            safe: BTreeSet::new(),
-            plan,
-            run,
-        }
-    }
-
-    fn list(&self) -> Vec<ListedContent> {
-        (0..=u8::MAX)
-            .flat_map(|first| self.store.list(first))
-            .collect()
-    }
-
-    /// Returns the content if the store or a synced folder has all of it.
-    fn whole(&self, id: ContentId) -> Option<Arc<StoredContent>> {
-        let found = self.store.find(id).ok().flatten();
-        let stored = found.filter(|found| found.has_all());
-        stored.or_else(|| self.lent.get(&id).cloned())
-    }
-
-    /// Returns a content of which the disk lacks parts that it names.
-    fn damaged(&self) -> Option<ContentId> {
-        let found = self.list().into_iter();
-        let mut found = found.filter_map(|content| self.store.find(content.id).ok()?);
-        let is_damaged = |found: &Arc<StoredContent>| {
-            let present: Vec<_> = found.present().iter().collect();
-            present
-                .into_iter()
-                .any(|groups| found.read(groups).is_err())
-        };
-        found.find(is_damaged).map(|content| content.id())
-    }
-
-    /// Returns the part of a content that this machine can promise to keep.
-    fn held(&self, id: ContentId) -> HeldPart {
-        match !self.disk.is_busy() && self.store.has_whole(id) {
-            true => HeldPart::Whole,
-            false => HeldPart::Less,
-        }
     }
 }
 
@@ -283,6 +218,10 @@ impl World {
         host.plan.set_map(map.with_servers(book.servers.clone()));
         if let Some(before) = hosts.remove(&machine) {
             host.lent = before.lent;
+            host.note = before.note;
+        }
+        if let Some(layout) = &book.layout {
+            layout.set_up(self, machine, &mut host);
         }
         hosts.insert(machine, host);
         Some(at)
@@ -498,6 +437,7 @@ impl World {
     /// Passes an event to the plan of a machine, and begins to carry out its outputs.
     fn tell(&self, book: &Rc<FileBook>, at: HostRun, event: impl FnOnce(&mut HolderPlan)) {
         book.at(at, |host| event(&mut host.plan));
+        book.at(at, FileHost::begin_evictions);
         while let Some(output) = book.at(at, |host| host.plan.poll_output()).flatten() {
             let (world, book) = (self.clone(), Rc::clone(book));
             self.spawn(async move { world.carry_out_holding(&book, at, output).await });
@@ -527,7 +467,12 @@ impl World {
                 if let Some(ContentNeed::Copies(_) | ContentNeed::CopiesAndHere(_)) = need {
                     self.copy(book, at, id).await;
                 }
-                self.tell(book, at, |plan| plan.handle_taken(id, 0));
+
+                // With unlimited disks, each copy counts as a kept one, and needs no entry in the ledger.
+                let stored = book.at(at, |host| host.bytes_of(id));
+                let stored = stored.filter(|_| book.layout.is_some()).unwrap_or(0);
+                book.moves.update(|it| it + 1);
+                self.tell(book, at, |plan| plan.handle_taken(id, stored));
             }
             HolderOutput::Delete { id, .. } => {
                 let removed = self.on_disk(book, at, |store| store.remove(id)).await;
@@ -535,6 +480,7 @@ impl World {
                     Some(Ok(true)) => CareResult::Deleted,
                     Some(Ok(false) | Err(_)) | None => CareResult::InUse,
                 };
+                book.moves.update(|it| it + 1);
                 self.judge_copies(book);
                 self.tell(book, at, |plan| plan.handle_deleted(id, result));
             }
@@ -590,7 +536,7 @@ impl World {
 
     /// Checks that enough machines have the contents of files that never change.
     fn judge_copies(&self, book: &FileBook) {
-        let mut wrong = None;
+        let mut wrong = book.layout.as_ref().and_then(|it| it.judge(book));
         for id in book.lasting.borrow().iter().copied() {
             let hosts = book.hosts.borrow();
             let copies = hosts.values().filter(|host| host.store.has_whole(id));

@@ -1,0 +1,214 @@
+//! Executes `docs/cold-storage.md`, and fills small servers and laptops beyond their room.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use crate::folder_neighbours::set_up;
+use crate::site::{Site, eventually};
+use crate::synced_folders::Desk;
+
+const GUIDE: &str = include_str!("../../../docs/cold-storage.md");
+const MIB: usize = 1 << 20;
+const PHOTOS: usize = 26;
+const PHOTO_BYTES: usize = 8 * MIB;
+/// The least room that a node offers, and a cache for four photos.
+const SMALL: [&str; 4] = ["--room", "128MiB", "--files-cache", "32MiB"];
+const NO_ROOM: [&str; 4] = ["--room", "0", "--files-cache", "0"];
+
+type Sites = BTreeMap<&'static str, Site>;
+
+fn start(name: &str, site: &mut Site) {
+    match name {
+        "cloud" => site.up_with(&SMALL),
+        "laptop" => site.up_with(&NO_ROOM),
+        _ => site.up(),
+    }
+}
+
+/// Runs the commands in a section of the guide, and returns their output.
+fn follow(sites: &mut Sites, heading: &str) -> String {
+    let section = GUIDE.split("\n## ").find(|it| it.starts_with(heading));
+    let lines = section.unwrap().lines();
+    let commands = lines.filter_map(|it| it.strip_prefix("meshwork ")?.split_once("# on "));
+
+    let mut shown = String::new();
+    for (command, names) in commands {
+        for name in names.split(", ") {
+            let mut command = command.to_owned();
+            if command.contains("TICKET") {
+                command = command.replace("TICKET", &sites["cloud"].invite());
+            }
+            if let Some(site) = sites.get(name) {
+                command = command.replace("ALBUM", &site.path("album"));
+            }
+
+            let args = Vec::from_iter(command.split_whitespace());
+            match args[0] {
+                "init" | "join" => {
+                    sites.insert(name, set_up(&[&args[..], &["--name", name]].concat()));
+                }
+                "up" => start(name, sites.get_mut(name).unwrap()),
+                _ => shown += &sites[name].ok(&args),
+            }
+        }
+    }
+    shown
+}
+
+fn photo(number: usize, bytes: usize) -> Vec<u8> {
+    format!("{number:16}").repeat(bytes / 16).into_bytes()
+}
+
+fn bytes_below(folder: &Path) -> usize {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let sizes = entries.map(|entry| match entry.metadata() {
+        Ok(found) if found.is_dir() => bytes_below(&entry.path()),
+        found => found.map_or(0, |it| usize::try_from(it.len()).unwrap()),
+    });
+    sizes.sum()
+}
+
+fn held_bytes(site: &Site) -> usize {
+    bytes_below(&site.folder().join("content"))
+}
+
+fn put(site: &Site, key: &str, content: &[u8]) {
+    fs::write(site.path("new"), content).unwrap();
+    site.ok(&["files", "put", key, &site.path("new")]);
+}
+
+fn get(site: &Site, key: &str) -> Vec<u8> {
+    site.ok(&["files", "get", key, "-o", &site.path("copy"), "--force"]);
+    fs::read(site.path("copy")).unwrap()
+}
+
+fn tier(site: &Site, key: &str) -> String {
+    let places = site.json(&["where", key, "--json"]);
+    places["content"]["tier"].as_str().unwrap_or("").to_owned()
+}
+
+fn household() -> Sites {
+    let mut sites = Sites::new();
+    follow(&mut sites, "Set up");
+    for site in sites.values() {
+        eventually("each member knows the cold storage", || {
+            let status = site.ok(&["status"]);
+            (site.alive() == 3 && status.contains(" cold ")).then_some(())
+        });
+    }
+    sites
+}
+
+#[test]
+#[ignore = "long"]
+fn an_album_passes_a_small_server_and_its_cold_storage_may_sleep() {
+    let mut sites = household();
+    let album = sites["laptop"].root.path().join("album");
+    fs::create_dir(&album).unwrap();
+    for number in 1..=PHOTOS {
+        let path = album.join(format!("{number}.jpg"));
+        fs::write(path, photo(number, PHOTO_BYTES)).unwrap();
+    }
+    follow(&mut sites, "Add the files");
+    eventually("the cold storage has every photo", || {
+        (held_bytes(&sites["nas"]) >= PHOTOS * PHOTO_BYTES).then_some(())
+    });
+
+    let key = |number: usize| format!("photos/album/{number}.jpg");
+    let cloud = &sites["cloud"];
+    for number in 1..=PHOTOS {
+        assert!(get(cloud, &key(number)) == photo(number, PHOTO_BYTES));
+        assert!(held_bytes(cloud) <= 161 * MIB + PHOTO_BYTES);
+    }
+    cloud.ok(&["backup", &cloud.path("all.json")]);
+    cloud.until_shown(&["status"], "no room is left on cloud");
+    for site in sites.values() {
+        site.until_shown(&["status"], "not survive the loss of a machine");
+    }
+    let shown = follow(&mut sites, "See where");
+    for words in ["FULL", "warm reads", "nas (cold)", "cold  on 1 other"] {
+        assert!(shown.contains(words), "{words}: {shown}");
+    }
+
+    let with_tier = |wanted| (1..=PHOTOS).find(|it| tier(&sites["cloud"], &key(*it)) == wanted);
+    let (warm, cold) = (with_tier("warm").unwrap(), with_tier("cold").unwrap());
+    sites.get_mut("nas").unwrap().stop();
+    let (cloud, laptop) = (&sites["cloud"], &sites["laptop"]);
+    eventually("the absence is noticed", || {
+        (laptop.alive() == 2).then_some(())
+    });
+    assert!(get(laptop, &key(warm)) == photo(warm, PHOTO_BYTES));
+    let (_, message) = laptop.fails(&["files", "get", &key(cold), "-o", "-"]);
+    assert!(message.contains("in cold storage on nas"), "{message}");
+
+    put(laptop, "photos/new.jpg", &photo(100, MIB));
+    laptop.ok(&["sync", "--wait", "1m"]);
+    cloud.until_shown(&["status"], "wake nas");
+    let (_, message) = laptop.fails(&["erase", &key(cold), "--yes"]);
+    assert!(message.contains("nas is away"), "{message}");
+    sites.get_mut("laptop").unwrap().kill();
+
+    let before = held_bytes(&sites["nas"]);
+    sites.get_mut("nas").unwrap().up();
+    sites["cloud"].until_shown(&["where", "photos/new.jpg"], "nas (cold)");
+    eventually("the erasure reaches the cold storage", || {
+        (held_bytes(&sites["nas"]) < before).then_some(())
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn a_film_passes_a_server_with_less_room_and_outlasts_a_change_of_the_nas() {
+    let sites = household();
+    let (cloud, film) = (&sites["cloud"], photo(7, 200 * MIB));
+    put(cloud, "films/long", &film);
+    assert!(get(cloud, "films/long") == film);
+    assert!(held_bytes(cloud) < MIB, "{}", held_bytes(cloud));
+    assert_eq!(tier(cloud, "films/long"), "cold");
+
+    let (_, message) = sites["nas"].fails(&["leave", "--yes"]);
+    assert!(message.contains("cold storage stays"), "{message}");
+    let mut heir = set_up(&["join", &cloud.invite(), "--name", "heir", "--cold"]);
+    heir.up();
+    sites["nas"].until_shown(&["status"], "heir      cold");
+    sites["nas"].ok(&["leave", "--yes"]);
+    assert!(get(cloud, "films/long") == film);
+}
+
+#[test]
+fn a_folder_on_a_laptop_without_room_syncs_without_a_second_copy() {
+    let mut server = set_up(&["init", "--mesh", "home", "--name", "cellar", "--server"]);
+    server.up();
+    let mut laptop = set_up(&["join", &server.invite(), "--name", "laptop"]);
+    laptop.up_with(&NO_ROOM);
+
+    let desk = Desk::new(laptop, &[]);
+    for number in 0..4 {
+        desk.write(&format!("{number}.jpg"), photo(number, MIB));
+    }
+    desk.wait();
+    assert!(held_bytes(&desk.site) < MIB);
+    let status = ["folder", "status", desk.path()];
+    desk.site.shows(&status, "no room for a second copy");
+
+    drop(desk);
+    assert!(get(&server, "photos/album/3.jpg") == photo(3, MIB));
+}
+
+#[test]
+fn a_member_is_marked_as_cold_and_back() {
+    let one = Site::founded("one");
+    let two = Site::joined("two", &one.invite());
+    put(&one, "photos/cat.jpg", &photo(1, MIB));
+    assert_eq!(tier(&one, "photos/cat.jpg"), "");
+
+    one.until_ok("the member is known", &["members", "role", "two", "cold"]);
+    one.until_shown(&["where", "photos/cat.jpg"], "one (hot)");
+    two.until_shown(&["where", "photos/cat.jpg"], "two (cold)");
+
+    one.ok(&["members", "role", "two", "member"]);
+    eventually("the mesh has no tiers", || {
+        tier(&one, "photos/cat.jpg").is_empty().then_some(())
+    });
+}
