@@ -26,45 +26,53 @@ pub struct TierSurvey {
 const TIER: &str = "tier";
 const COLD: &str = "cold";
 
-#[doc(hidden)]
+/// Assigns a tier to a member, which takes it on as soon as it hears of this.
+///
+/// # Errors
+/// [`SetRole`]. Nothing has changed then.
+pub fn set_tier(
+    node: &mut Node,
+    clock: Clock,
+    id: NodeId,
+    tier: MemberTier,
+) -> Result<(), SetRole> {
+    let member = node.present_members().find(|member| member.id == id);
+    let meta = &member.ok_or(SetRole::Unknown)?.meta;
+    if meta.role() == MemberRole::Ephemeral {
+        return Err(SetRole::Ephemeral);
+    }
+
+    let stores = meta.roles & roles::STORAGE != 0 && node.grants_of(id).is_none();
+    if tier == MemberTier::Cold && !stores {
+        return Err(SetRole::NoStorage);
+    }
+
+    node.replication
+        .administer()
+        .assign_tier(clock.wall_ms, id, tier)?;
+    node.after(clock.now);
+    Ok(())
+}
+
+/// Returns the cold members, and the members that keep the mesh from using them.
+#[must_use]
+pub fn survey_tiers(node: &Node) -> TierSurvey {
+    let mut survey = TierSurvey::default();
+    for member in node.present_members().filter(|it| !node.is_removed(it.id)) {
+        if node.is_cold(member) {
+            survey.cold.insert(member.id, member.meta.name.clone());
+        }
+        if member.meta.protocol() < Some(Terms::V7) {
+            survey.older.insert(member.id);
+        }
+    }
+    survey
+}
+
 impl Node {
-    /// Assigns a tier to a member, which takes it on as soon as it hears of this.
-    pub fn set_tier(&mut self, clock: Clock, id: NodeId, tier: MemberTier) -> Result<(), SetRole> {
-        let member = self.present_members().find(|member| member.id == id);
-        let meta = &member.ok_or(SetRole::Unknown)?.meta;
-        if meta.role() == MemberRole::Ephemeral {
-            return Err(SetRole::Ephemeral);
-        }
-
-        let stores = meta.roles & roles::STORAGE != 0 && self.grants_of(id).is_none();
-        if tier == MemberTier::Cold && !stores {
-            return Err(SetRole::NoStorage);
-        }
-
-        self.replication
-            .administer()
-            .assign_tier(clock.wall_ms, id, tier)?;
-        self.after(clock.now);
-        Ok(())
-    }
-
-    /// Returns the cold members, and the members that keep the mesh from using them.
-    pub fn survey_tiers(&self) -> TierSurvey {
-        let mut survey = TierSurvey::default();
-        for member in self.present_members().filter(|it| !self.is_removed(it.id)) {
-            if self.is_cold(member) {
-                survey.cold.insert(member.id, member.meta.name.clone());
-            }
-            if member.meta.protocol() < Some(Terms::V7) {
-                survey.older.insert(member.id);
-            }
-        }
-        survey
-    }
-
     /// Returns the zones of the cold members, once all members know tiers.
     pub(super) fn cold_zones(&self) -> BTreeSet<String> {
-        let survey = self.survey_tiers();
+        let survey = survey_tiers(self);
         if !survey.older.is_empty() {
             return BTreeSet::new();
         }

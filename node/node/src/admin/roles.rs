@@ -1,6 +1,7 @@
 //! The roles of members, and the availability that follows from them.
 
 use meshwork_membership::{MemberRole, NodeId};
+use meshwork_protocol::internals::set_tier;
 use meshwork_protocol::{Availability, SetRole};
 use meshwork_sync::MemberTier;
 
@@ -41,7 +42,7 @@ impl Mesh {
         member: NodeId,
         tier: MemberTier,
     ) -> Result<(), RequestError<SetRole>> {
-        let set = self.call(move |node, clock| node.set_tier(clock, member, tier));
+        let set = self.call(move |node, clock| set_tier(node, clock, member, tier));
         Ok(set.await.ok_or(RequestError::Stopped)??)
     }
 }

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use futures::future::join_all;
 use meshwork_membership::NodeId;
+use meshwork_protocol::internals::survey_tiers;
 use meshwork_protocol::{MemberStatus, RoomOffer};
 use serde::{Deserialize, Serialize};
 
@@ -55,7 +56,7 @@ impl Mesh {
     /// This asks the connected members, and waits about a second for a silent one.
     pub async fn room(&self) -> Option<RoomReport> {
         let status = self.status().await?;
-        let surveys = self.call(|node, clock| (node.survey_room(clock.now), node.survey_tiers()));
+        let surveys = self.call(|node, clock| (node.survey_room(clock.now), survey_tiers(node)));
         let (mut survey, tiers) = surveys.await?;
         let name_of = |id: &NodeId| name_in(&status.members, *id);
 
@@ -145,7 +146,7 @@ pub fn own_usage(mesh: &Mesh) -> Option<RoomUsage> {
 
 /// Whether a member is marked as cold storage.
 pub async fn is_cold(mesh: &Mesh, member: NodeId) -> bool {
-    let survey = mesh.call(|node, _| node.survey_tiers()).await;
+    let survey = mesh.call(|node, _| survey_tiers(node)).await;
     survey.is_some_and(|it| it.cold.contains_key(&member))
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_membership::NodeId;
-use meshwork_protocol::internals::TierSurvey;
+use meshwork_protocol::internals::{TierSurvey, survey_tiers};
 use meshwork_protocol::{MemberRoom, RoomSurvey};
 use meshwork_store::content::{ContentId, ContentStore, ListedContent};
 use meshwork_store::file_value::{FileReference, FileValue};
@@ -106,7 +106,7 @@ impl HolderTools {
             node.offer_room(clock.now, offered);
             HolderSurvey {
                 room: node.survey_room(clock.now),
-                tiers: node.survey_tiers(),
+                tiers: survey_tiers(node),
                 zones: node.content_zones(),
             }
         });
@@ -118,7 +118,7 @@ impl HolderTools {
         let Some(mesh) = self.mesh.upgrade() else {
             return MemberTier::Ordinary;
         };
-        let is_cold = mesh.call(move |node, _| node.survey_tiers().cold.contains_key(&me));
+        let is_cold = mesh.call(move |node, _| survey_tiers(node).cold.contains_key(&me));
         match is_cold.await {
             Some(true) => MemberTier::Cold,
             Some(false) | None => MemberTier::Ordinary,

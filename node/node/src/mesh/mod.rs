@@ -1,5 +1,6 @@
 //! The handle of a running node.
 
+mod handover;
 mod patience;
 pub(crate) mod quotas;
 pub(crate) mod schemas;
@@ -7,7 +8,7 @@ pub(crate) mod serving;
 pub(crate) mod session;
 
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use meshwork_base::admission::Ticket;
 use meshwork_crdt::ReplicaId;
@@ -21,7 +22,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 use tokio_util::sync::DropGuard;
 
-use crate::admin::room::is_cold;
 use crate::driver::command::{CallNode, CallResult};
 use crate::driver::{
     Command, DriverCommand, Ended, InviteError, NodeCall, NodeRequest, OpenedSession, Removal,
@@ -179,9 +179,6 @@ const DELIVERS_WITHIN: Duration = Duration::from_secs(25);
 /// How soon [`Mesh::connected`] looks again at first, and at the most.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 const LOOK_EVERY_MAX: Duration = Duration::from_millis(500);
-
-/// The longest time in which cold storage hands its keys over, in a mesh with servers.
-const COLD_KEYS_PATIENCE: Duration = Duration::from_mins(1);
 
 impl Mesh {
     #[doc(hidden)]
@@ -460,46 +457,6 @@ impl Mesh {
     pub async fn leave(&self, patience: Duration) -> Option<bool> {
         let departure = depart(self, patience).await?;
         Some(departure.handed_over)
-    }
-
-    async fn hand_over(&self, patience: Duration) -> Option<Departure> {
-        let begun = Instant::now();
-        let is_immediate = patience.is_zero();
-        let files_left = match &self.running.contents {
-            Some(contents) => contents.hand_over(patience / 4 * 3).await?,
-            None => 0,
-        };
-        // A worker with undelivered files has to return, so it announces no departure.
-        if self.running.is_ephemeral && files_left > 0 {
-            self.halt().await;
-            return Some(Departure {
-                handed_over: false,
-                files_left,
-            });
-        }
-
-        let mut patience = patience.saturating_sub(begun.elapsed());
-        if let Some(contents) = &self.running.contents
-            && is_cold(self, self.id()).await
-        {
-            // Cold storage often has the only copy of most files.
-            if files_left > 0 && !is_immediate {
-                contents.resume_holding().await;
-                return None;
-            }
-            // Its patience is meant for the contents, and a server delivers keys to sleeping laptops.
-            if contents.servers().iter().any(|it| *it != self.id()) {
-                patience = patience.min(COLD_KEYS_PATIENCE);
-            }
-        }
-        let are_keys = self.ask(|answer| Command::Leave { patience, answer }).await;
-        if are_keys.is_some() || self.status().await.is_none() {
-            self.halt().await;
-        }
-        Some(Departure {
-            handed_over: are_keys? && files_left == 0,
-            files_left,
-        })
     }
 
     /// Removes a dead member for good.

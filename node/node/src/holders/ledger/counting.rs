@@ -1,7 +1,7 @@
 //! Brings the ledger into agreement with the disk, and carries it over a restart.
 //!
-//! A note on the disk lists the cached contents. All others are kept, so a lost or outdated note only
-//! makes a node keep more than it has to, until its next sweep.
+//! A note on the disk lists the contents of both kinds. A content that it lacks counts as kept, because
+//! the last run may have promised it. If that exceeds the room, such contents become cached ones first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -14,11 +14,12 @@ use super::RoomLedger;
 use crate::holders::cache::Eviction;
 use crate::holders::uses::{ShortHash, UseRank, short_hash};
 
-/// The cached contents with their ranks, as a node stores them.
+/// The cached contents with their ranks, and the kept ones, as a node stores them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct CacheNote {
     now: UseRank,
     contents: Vec<NotedContent>,
+    kept: BTreeSet<ShortHash>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -32,6 +33,9 @@ struct NotedContent {
 pub(super) struct CountState {
     /// The note of the last run, until the first count has ended.
     noted: BTreeMap<ShortHash, NotedContent>,
+    noted_as_kept: BTreeSet<ShortHash>,
+    /// The contents that the first count has taken for kept ones without a note, until the second.
+    unnoted: Vec<ContentId>,
     has_counted: bool,
     /// The contents that have come or gone during the present count. Its listings may be older.
     changed: Option<BTreeSet<ShortHash>>,
@@ -72,11 +76,14 @@ impl RoomLedger {
     pub fn restore(&mut self, note: CacheNote) {
         self.uses.resume(note.now);
         self.count.noted = note.contents.into_iter().map(|it| (it.hash, it)).collect();
+        self.count.noted_as_kept = note.kept;
     }
 
     /// Returns the note to store, unless the last one is still right.
     pub fn take_note(&mut self) -> Option<CacheNote> {
-        if !std::mem::take(&mut self.count.is_note_outdated) {
+        // A note would turn the presumed promises into certain ones.
+        let is_undecided = !self.count.unnoted.is_empty() && self.is_over_room();
+        if is_undecided || !std::mem::take(&mut self.count.is_note_outdated) {
             return None;
         }
 
@@ -88,12 +95,19 @@ impl RoomLedger {
         Some(CacheNote {
             now: self.uses.now(),
             contents: contents.collect(),
+            kept: self.kept.keys().copied().collect(),
         })
     }
 
     /// Notes that the disk is about to be listed.
     pub fn begin_count(&mut self) {
         self.count.changed = Some(BTreeSet::new());
+
+        for id in std::mem::take(&mut self.count.unnoted) {
+            if self.is_over_room() {
+                self.demote(id);
+            }
+        }
     }
 
     /// Takes in the contents whose hashes begin with some bytes, each with its size on the disk.
@@ -131,6 +145,10 @@ impl RoomLedger {
         } else if content.is_whole && !self.count.has_counted {
             // An earlier run may have promised this copy.
             self.add_kept(id, UseRank::default());
+            if !self.count.noted_as_kept.remove(&short_hash(id)) {
+                self.count.is_note_outdated = true;
+                self.count.unnoted.push(id);
+            }
         } else {
             let rank = self.uses.recall(id).unwrap_or(self.uses.unused());
             self.count.is_note_outdated = true;
@@ -159,6 +177,7 @@ impl RoomLedger {
     pub fn end_count(&mut self, elapsed: Duration) {
         self.count.changed = None;
         self.count.noted.clear();
+        self.count.noted_as_kept.clear();
         self.count.has_counted = true;
 
         self.uses.advance(elapsed);

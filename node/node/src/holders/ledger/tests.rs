@@ -154,3 +154,17 @@ fn without_a_note_a_full_disk_takes_nothing_and_returns_to_its_room() {
     evict(&mut laptop);
     assert_eq!(laptop.kept_bytes() + laptop.cached_bytes(), 6 * PHOTO);
 }
+
+#[test]
+fn contents_that_arrived_after_the_last_note_displace_no_promised_one() {
+    let mut before = ledger(HolderDuty::Holder, 4, 2);
+    (0..4).for_each(|it| before.add_written(photo(it)));
+
+    let mut after = ledger(HolderDuty::Holder, 4, 2);
+    after.restore(before.take_note().unwrap());
+    for _ in 0..2 {
+        count(&mut after, 0..20);
+    }
+    assert!((0..4).all(|it| !after.is_cached(photo(it))));
+    assert!(after.kept_bytes() <= 5 * PHOTO);
+}

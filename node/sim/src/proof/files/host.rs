@@ -23,7 +23,7 @@ pub(super) struct FileHost {
     pub(super) plan: HolderPlan,
     /// The list of the cached contents at the last count. It survives a crash.
     pub(super) note: CacheNote,
-    kept_at_count: BTreeSet<ContentId>,
+    pub(super) kept_in_note: BTreeSet<ContentId>,
     evictions: Vec<ListedContent>,
     /// The size of the admitted reads and uploads that have not ended.
     pub(super) arriving_bytes: u64,
@@ -57,7 +57,7 @@ impl FileHost {
             safe: BTreeSet::new(),
             plan,
             note: CacheNote::default(),
-            kept_at_count: BTreeSet::new(),
+            kept_in_note: BTreeSet::new(),
             evictions: Vec::new(),
             arriving_bytes: 0,
             run,
@@ -87,10 +87,9 @@ impl FileHost {
         ledger.end_count(elapsed);
         if let Some(note) = ledger.take_note() {
             self.note = note;
+            let ids = found.iter().map(|it| it.0.id);
+            self.kept_in_note = ids.filter(|it| !ledger.is_cached(*it)).collect();
         }
-
-        let ids = found.iter().map(|it| it.0.id);
-        self.kept_at_count = ids.filter(|it| !ledger.is_cached(*it)).collect();
     }
 
     /// Begins the evictions that the ledger has chosen. One of a busy content follows at a later call.
@@ -123,7 +122,7 @@ impl FileHost {
 
     /// Whether this machine has a content as a required copy, and would still say so after a crash.
     pub(super) fn has_promised(&self, id: ContentId) -> bool {
-        self.kept_at_count.contains(&id) && !self.plan.ledger.is_cached(id)
+        self.kept_in_note.contains(&id) && !self.plan.ledger.is_cached(id)
     }
 
     /// Returns the part of a content that this machine can promise to keep.

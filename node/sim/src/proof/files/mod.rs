@@ -219,6 +219,7 @@ impl World {
         if let Some(before) = hosts.remove(&machine) {
             host.lent = before.lent;
             host.note = before.note;
+            host.kept_in_note = before.kept_in_note;
         }
         if let Some(layout) = &book.layout {
             layout.set_up(self, machine, &mut host);
