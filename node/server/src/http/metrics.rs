@@ -635,6 +635,7 @@ mod tests {
         ) + &archives(&[])
             + &hanging(&[])
             + &losses(&[Default::default()])
+            + &room(&RoomUsage::default())
             + &mesh_links(&[])
             + &zones(&[(String::new(), ZoneBacklog::default())].into());
         let types = page.lines().filter_map(|line| line.strip_prefix("# TYPE "));
