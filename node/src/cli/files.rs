@@ -166,11 +166,7 @@ fn list(folder: &Path, args: &FilesLsArgs) -> Result<(), Failure> {
                     HumanBytes(file.bytes).to_string(),
                     output::date(file.modified_ms),
                 );
-                let places = file.places.unwrap_or_default();
-                let mut place = place(file.bytes, places);
-                if let Some(tier) = places.tier {
-                    place = format!("{:<4}  {place:<20}", tier.name());
-                }
+                let place = place(file.bytes, file.places.unwrap_or_default());
                 output::line(format_args!("{size:>10}  {time}  {place:<20}  {name}"))
             }
         }
@@ -267,7 +263,6 @@ mod tests {
                     in_key,
                     here_bytes,
                     members,
-                    tier: None,
                 },
             )
         };

@@ -127,7 +127,7 @@ fn an_album_passes_a_small_server_and_its_cold_storage_may_sleep() {
         site.until_shown(&["status"], "not survive the loss of a machine");
     }
     let shown = follow(&mut sites, "See where");
-    for words in ["FULL", "warm reads", "nas (cold)", "cold  on 1 other"] {
+    for words in ["FULL", "warm reads", "nas (cold)"] {
         assert!(shown.contains(words), "{words}: {shown}");
     }
 

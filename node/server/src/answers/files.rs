@@ -77,9 +77,6 @@ pub struct FilePlaces {
     pub here_bytes: u64,
     /// The number of other connected members that have the whole content.
     pub members: usize,
-    /// The hottest tier that has the whole content. Absent in a mesh without cold storage.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tier: Option<ContentTier>,
 }
 
 /// A member with the whole content of a file.

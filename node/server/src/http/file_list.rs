@@ -134,22 +134,16 @@ async fn add_places(
                 in_key: true,
                 here_bytes: listed.bytes,
                 members: 0,
-                tier: None,
             },
             true => {
-                let mut place = places.next().unwrap_or_default();
-                let is_lent = contents.loans().has(file.latest().content_id());
-                if is_lent {
-                    place.holders.push(mesh.id());
-                }
+                let place = places.next().unwrap_or_default();
                 FilePlaces {
                     in_key: false,
-                    here_bytes: match is_lent {
+                    here_bytes: match contents.loans().has(file.latest().content_id()) {
                         true => listed.bytes,
                         false => place.here_bytes,
                     },
                     members: place.others,
-                    tier: contents.tier_at(&place),
                 }
             }
         });
