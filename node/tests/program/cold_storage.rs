@@ -79,8 +79,11 @@ fn put(site: &Site, key: &str, content: &[u8]) {
 }
 
 fn get(site: &Site, key: &str) -> Vec<u8> {
-    site.ok(&["files", "get", key, "-o", &site.path("copy"), "--force"]);
-    fs::read(site.path("copy")).unwrap()
+    // A copy on the disk would be skipped for a photo with the same size and time.
+    let read = site.run(&["files", "get", key, "-o", "-"]);
+    let message = String::from_utf8_lossy(&read.stderr);
+    assert!(read.status.success(), "{key}: {message}");
+    read.stdout
 }
 
 fn tier(site: &Site, key: &str) -> String {

@@ -41,8 +41,7 @@ pub struct MemberSpace {
     pub away: bool,
     /// Whether it takes no further required copies.
     pub full: bool,
-    /// Its figures. Absent if it has not answered, runs a release up to 0.3.0, or is not among the
-    /// first 16 members.
+    /// Its figures. Absent if it was not asked, or has not answered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<RoomUsage>,
 }
@@ -53,7 +52,8 @@ const ASKED_MAX: usize = 16;
 impl Mesh {
     /// Returns the used and the free room of the members; `None` if the node has stopped.
     ///
-    /// This asks the connected members, and waits about a second for a silent one.
+    /// This asks up to 16 connected members, and waits about a second for a silent one. A node that is
+    /// limited or on battery neither asks nor is asked.
     pub async fn room(&self) -> Option<RoomReport> {
         let status = self.status().await?;
         let surveys = self.call(|node, clock| (node.survey_room(clock.now), survey_tiers(node)));
@@ -68,9 +68,8 @@ impl Mesh {
             .sort_by_cached_key(|it| (rank(it), name_of(&it.id)));
 
         let asked = survey.offers.iter().take(ASKED_MAX);
-        let mut usages = join_all(asked.map(|it| self.usage_of(it.id)))
-            .await
-            .into_iter();
+        let usages = join_all(asked.map(|it| self.usage_of(it.id, &status.members)));
+        let mut usages = usages.await.into_iter();
         let members = survey.offers.iter().map(|offer| MemberSpace {
             id: offer.id.to_string(),
             name: name_of(&offer.id),
@@ -91,11 +90,19 @@ impl Mesh {
         Some(report)
     }
 
-    async fn usage_of(&self, member: NodeId) -> Option<RoomUsage> {
-        match member == self.id() {
-            true => own_usage(self),
-            false => self.running.contents.as_ref()?.ask_for_usage(member).await,
+    async fn usage_of(&self, member: NodeId, all: &[MemberStatus]) -> Option<RoomUsage> {
+        if member == self.id() {
+            return own_usage(self);
         }
+
+        // A question would keep a link awake that saves a battery. A limited member stores no files for
+        // others, and reports only on itself.
+        let id = member.to_string();
+        let mut ends = all.iter().filter(|it| it.me || it.id == id);
+        if ends.any(|it| it.battery || it.rests || it.may.is_some()) {
+            return None;
+        }
+        self.running.contents.as_ref()?.ask_for_usage(member).await
     }
 }
 
