@@ -505,9 +505,9 @@ const checks = {
 
   async 'a section that cannot be refreshed says why'(page) {
     await openMesh(page, 3);
-    await page.route(/\/v1\/(queues|status|tokens)$/, route => route.fulfill({ status: 503, json: { error: { code: 'no_majority', message: `no majority ${MARKUP}` } } }));
+    await page.route(/\/v1\/(queues|status|tokens)(\?|$)/, route => route.fulfill({ status: 503, json: { error: { code: 'no_majority', message: `no majority ${MARKUP}` } } }));
     for (const section of ['work', 'health', 'access']) await shows(page, `#${section} .refusal`, `no majority ${MARKUP}`);
-    await page.unroute(/\/v1\/(queues|status|tokens)$/);
+    await page.unroute(/\/v1\/(queues|status|tokens)(\?|$)/);
     await page.locator('#work .refusal').waitFor({ state: 'hidden' });
   },
 
