@@ -330,3 +330,14 @@ meshwork_test_formats::pin_format!(
         meshwork_leaf_core::ToDevice
     ]
 );
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(
+    leaf_files,
+    PROTOCOL.trim_start_matches("meshwork-leaf."),
+    [
+        meshwork_leaf_core::internals::MemberCapabilities,
+        meshwork_leaf_core::internals::FileRequest,
+        meshwork_leaf_core::internals::FileAnswer
+    ]
+);

@@ -1,11 +1,13 @@
 //! The thread of a leaf: it chooses a member, and carries the messages of the core.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use meshwork_leaf_core::internals::CopyNotice;
+use meshwork_leaf_core::internals::{CopyNotice, FileAnswer, MemberCapabilities};
 use meshwork_leaf_core::{
-    Denial, Greeting, LinkEnd, NAME_LABEL, decode, decode_marked, encode, encode_marked,
+    Denial, Greeting, LeafCore, LinkEnd, NAME_LABEL, ToDevice, ToLeaf, decode, decode_marked,
+    encode, encode_marked,
 };
 use mio::Poll;
 
@@ -34,12 +36,16 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 const PAUSE_IF_DENIED_MAX: Duration = Duration::from_secs(3_600);
 /// The longest pause while a caller waits.
 const PAUSE_IF_AWAITED: Duration = Duration::from_secs(1);
+/// The progress of an upload that is worth a further attempt to reach its member.
+const RETURN_FROM_BYTES: u64 = 64 << 10;
 
 impl Connector {
     pub(crate) fn run(self, mut poll: Poll) {
         let (mut pause, mut last) = (PAUSE_MIN, None);
         let (mut round_trip, mut is_patient) = (Duration::ZERO, false);
         let mut scout = Scout::new(&self.shared, self.proxy.clone(), &self.addresses);
+        // The address of the member that has the beginning of an interrupted upload.
+        let mut holder: Option<String> = None;
         while self.shared.lock().store.is_some() {
             let mut denial = None;
             // Every second round allows for the longest line, and the others skip dead members quickly.
@@ -50,10 +56,20 @@ impl Connector {
             };
             is_patient = !is_patient;
             let found = scout.gateways();
-            for address in self.candidates(&found, last.as_ref()) {
+            let mut candidates = VecDeque::from(self.candidates(&found, last.as_ref()));
+            while let Some(address) = candidates.pop_front() {
                 let begun = Instant::now();
                 let socket = Socket::open(&address, self.proxy.as_ref(), assumed, &mut poll);
                 round_trip = socket.as_ref().map_or(round_trip, |it| it.round_trip);
+                // An answer shows that the line works again, so the holder gets one more attempt.
+                if let Some(holder) = holder
+                    .take_if(|_| socket.is_ok())
+                    .filter(|it| *it != address)
+                {
+                    candidates.push_front(address);
+                    candidates.push_front(holder);
+                    continue;
+                }
                 let Err(error) = socket.and_then(|it| self.serve(&address, it, &mut scout)) else {
                     return;
                 };
@@ -61,16 +77,11 @@ impl Connector {
                 if state.store.is_none() {
                     return;
                 }
-                state.core.handle_disconnected();
-                state.device.handle_disconnected();
-                if let Broken::Link(LinkEnd::Denied(denied)) = error
-                    && !is_passing(denied)
-                {
-                    denial = Some(denied);
-                }
-                state.contact.problem =
-                    Some(denial.map_or_else(|| format!("{address}: {error}"), |it| it.to_string()));
+                denial = handle_broken(&mut state, &address, &error, denial);
                 if state.contact.member.take().is_some() {
+                    let is_worth_it = state.device.uploads.bytes_at_stake() >= RETURN_FROM_BYTES;
+                    holder =
+                        (is_worth_it && matches!(error, Broken::Io(_))).then(|| address.clone());
                     // A gateway that has its majority again stays the first choice.
                     let known = &state.device.terms.known.gateways.addresses;
                     let stays = matches!(error, Broken::Link(LinkEnd::Degraded))
@@ -158,6 +169,9 @@ impl Connector {
                 self.shared.changed.notify_all();
                 handled?;
                 let contact = &mut state.contact;
+                if contact.member.is_none() {
+                    tracing::info!(address, "the leaf is connected");
+                }
                 (contact.member, contact.problem, contact.denial) =
                     (Some(address.into()), None, None);
             }
@@ -169,6 +183,7 @@ impl Connector {
             let due = [
                 state.core.poll_timeout(),
                 state.device.readings.poll_timeout(),
+                state.device.uploads.poll_timeout(now_ms),
                 scout.poll_timeout(),
             ];
             drop(state);
@@ -204,6 +219,35 @@ impl Connector {
     }
 }
 
+/// Ends a connection or an attempt, and returns the last lasting denial of the round.
+fn handle_broken(
+    state: &mut State,
+    address: &str,
+    error: &Broken,
+    mut denial: Option<Denial>,
+) -> Option<Denial> {
+    state.core.handle_disconnected();
+    state.device.handle_disconnected();
+
+    if let Broken::Link(LinkEnd::Denied(denied)) = *error
+        && !is_passing(denied)
+    {
+        // Each further attempt would repeat the warning.
+        if state.contact.problem != Some(denied.to_string()) {
+            tracing::warn!(address, reason = %denied, "the leaf was denied");
+        }
+        denial = Some(denied);
+    } else if state.contact.member.is_some() {
+        tracing::info!(address, %error, "the connection was lost");
+    } else {
+        tracing::debug!(address, %error, "the leaf cannot connect");
+    }
+
+    let problem = denial.map_or_else(|| format!("{address}: {error}"), |it| it.to_string());
+    state.contact.problem = Some(problem);
+    denial
+}
+
 /// Whether another member, or the same one a little later, may serve the leaf.
 const fn is_passing(denial: Denial) -> bool {
     matches!(
@@ -236,35 +280,63 @@ fn check_member(state: &mut State, channel: &Channel, proof: &[u8]) -> Option<Se
 
 fn next_request(state: &mut State, now_ms: u64) -> Result<Option<Vec<u8>>, Broken> {
     let device = &mut state.device;
+    if device.uploads.len() > 0 {
+        device.guard.expect_file();
+    }
     if let Some(check_in) = device.guard.poll_check_in(&state.core, &device.readings) {
         // On a full disk, the readings have to leave without it.
         drop(state.append(vec![check_in]));
     }
     let report = state.report();
     let State { core, device, .. } = state;
-    Ok(match core.poll_message(now_ms)? {
-        Some(request) => Some(encode(&request)),
-        None => device
-            .poll_message(core, now_ms, report)
-            .map(|it| encode_marked(&it)),
-    })
+
+    // The order lets changes overtake readings, and both overtake files.
+    if let Some(request) = core.poll_message(now_ms)? {
+        return Ok(Some(encode(&request)));
+    }
+    if let Some(request) = device.poll_message(core, now_ms, report) {
+        return Ok(Some(encode_marked(&request)));
+    }
+    Ok(device.poll_file(core, now_ms).map(|it| it.encode()))
 }
 
 fn handle_message(state: &mut State, from: Serving, message: Vec<u8>) -> Result<(), Broken> {
     let (message, clocks) = (unpack(message).ok_or(LinkEnd::Malformed)?, state.clocks());
     let State { core, device, .. } = state;
-    if let Some(message) = decode_marked(&message) {
-        return Ok(device.handle_message(clocks, from, message)?);
+    if let Some(answer) = FileAnswer::decode(&message) {
+        return Ok(device.uploads.handle_answer(clocks.now_ms, answer)?);
     }
+    if let Some(marked) = decode_marked(&message) {
+        if matches!(marked, ToDevice::Terms(_)) {
+            let member = decode_marked::<(ToDevice, MemberCapabilities)>(&message);
+            let member = member.map(|it| it.1).unwrap_or_default();
+            device.uploads.handle_terms(member);
+        }
+        return Ok(device.handle_message(clocks, from, marked)?);
+    }
+
     let (guard, readings) = (&mut device.guard, &mut device.readings);
     let handled = if let Some(notice) = CopyNotice::decode(&message) {
         guard.handle_notice(readings, notice);
         Ok(())
     } else {
         let message = decode(&message).ok_or(LinkEnd::Malformed)?;
-        guard.handle_message(core, readings, clocks.now_ms, message)
+        let known = matches!(message, ToLeaf::Outcomes(_)).then(|| core.replica.refused().len());
+        let handled = guard.handle_message(core, readings, clocks.now_ms, message);
+        known.inspect(|it| report_refusals(core, *it));
+        handled
     };
+    device.uploads.follow(core.replica.identity().id);
+
     // A leaf with a full disk keeps syncing, and its status names the problem.
     drop(state.save());
     Ok(handled?)
+}
+
+/// Logs the refused changes that follow the `known` ones.
+fn report_refusals(core: &LeafCore, known: usize) {
+    for change in core.replica.refused().skip(known) {
+        let key = &change.key;
+        tracing::warn!(%key, reason = %change.reason, "a change was refused, and is rolled back");
+    }
 }

@@ -1,6 +1,6 @@
-//! The parts of a leaf beside its replica: readings, downloads, terms, and the report to operators.
+//! The parts of a leaf beside its replica: readings, files, terms, and the report to operators.
 
-use meshwork_leaf_core::internals::CopyGuard;
+use meshwork_leaf_core::internals::{CopyGuard, FileRequest};
 use meshwork_leaf_core::{
     DeviceClocks, DeviceReport, FilePiece, FileRange, FromDevice, LeafCore, LinkEnd, NoFile,
     Readings, ToDevice,
@@ -8,10 +8,12 @@ use meshwork_leaf_core::{
 
 use crate::segments::SegmentFiles;
 use crate::terms::{Serving, TermsFile};
+use crate::uploads::UploadQueue;
 
 #[derive(Debug)]
 pub(crate) struct Device {
     pub(crate) readings: Readings<SegmentFiles>,
+    pub(crate) uploads: UploadQueue,
     pub(crate) terms: TermsFile,
     pub(crate) guard: CopyGuard,
     /// The piece for which a download waits, and then its answer.
@@ -23,10 +25,15 @@ pub(crate) struct Device {
 }
 
 impl Device {
-    pub(crate) fn new(readings: Readings<SegmentFiles>, terms: TermsFile) -> Self {
+    pub(crate) fn new(
+        readings: Readings<SegmentFiles>,
+        uploads: UploadQueue,
+        terms: TermsFile,
+    ) -> Self {
         Self {
             guard: CopyGuard::default(),
             readings,
+            uploads,
             terms,
             wanted: None,
             answer: None,
@@ -37,6 +44,7 @@ impl Device {
 
     pub(crate) fn handle_disconnected(&mut self) {
         self.readings.handle_disconnected();
+        self.uploads.handle_disconnected();
         self.guard.handle_disconnected();
         self.asked = None;
     }
@@ -87,5 +95,14 @@ impl Device {
         }
         let batch = self.guard.poll_batch(core, &mut self.readings, now_ms);
         batch.map(FromDevice::Readings)
+    }
+
+    /// Returns the next request for an upload. Call this only if no other message is due.
+    pub(crate) fn poll_file(&mut self, core: &LeafCore, now_ms: u64) -> Option<FileRequest> {
+        // A clone must not write its files to the keys of its original.
+        if !core.is_connected() || self.guard.awaits_check_in() {
+            return None;
+        }
+        self.uploads.poll_request(now_ms)
     }
 }

@@ -13,6 +13,7 @@ use meshwork_sync::Key;
 
 use crate::error::LeafError;
 use crate::leaf::Leaf;
+use crate::piece_size::{PIECE_BYTES_MIN, PieceSize};
 use crate::platform::{flush_folder, make_executable, spare_bytes};
 use crate::state::Place;
 
@@ -35,15 +36,8 @@ struct PartialFile {
     bytes: u64,
 }
 
-/// Chooses the size of pieces, so that a change of state waits for about a second behind one.
-struct PieceSize {
-    bytes: u32,
-    fastest: Duration,
-}
-
 const PATIENCE: Duration = Duration::from_secs(90);
 const FLUSHED_EVERY: u64 = FILE_PIECE_BYTES_MAX as u64;
-const PIECE_BYTES_MIN: u32 = 8 << 10;
 const SECOND: Duration = Duration::from_secs(1);
 
 impl Leaf {
@@ -83,7 +77,8 @@ impl Leaf {
                 drop(only_part(path, &[0; 32]));
             }
         };
-        let (mut size, mut has_failed) = (PieceSize::default(), false);
+        let mut size = PieceSize::new(FILE_PIECE_BYTES_MAX, SECOND);
+        let mut has_failed = false;
         loop {
             let resolved = resolve()?;
             let key = Key::parse(&resolved)?;
@@ -266,27 +261,5 @@ impl PartialFile {
         }
         fs::rename(&self.path, target)?;
         flush_folder(folder_of(target)).map(|()| true)
-    }
-}
-
-impl Default for PieceSize {
-    fn default() -> Self {
-        Self {
-            bytes: PIECE_BYTES_MIN,
-            fastest: Duration::MAX,
-        }
-    }
-}
-
-impl PieceSize {
-    fn adapt(&mut self, took: Duration) {
-        self.fastest = self.fastest.min(took);
-        // On a long line, the round trip must not take most of the time.
-        let goal = SECOND.max(self.fastest.saturating_mul(3));
-        if took < goal {
-            self.bytes = FILE_PIECE_BYTES_MAX.min(2 * self.bytes);
-        } else if took > goal.saturating_mul(2) {
-            self.bytes = PIECE_BYTES_MIN.max(self.bytes / 2);
-        }
     }
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use meshwork_crdt::ApplyOp;
 use meshwork_leaf_core::{
     CHANGE_BYTES_MAX, Denial, KEYS_MAX, LOGS_MAX, READING_BYTES_MAX, Refusal,
-    TRANSACTION_BYTES_MAX, TRANSACTION_CHANGES_MAX,
+    TRANSACTION_BYTES_MAX, TRANSACTION_CHANGES_MAX, UploadRefusal,
 };
 use meshwork_sync::InvalidKey;
 
@@ -137,4 +137,19 @@ pub enum LeafError {
     /// The leaf has synced, apart from changes that wait for room. They arrive by themselves.
     #[error("the leaf has synced, apart from changes that wait, because {0}")]
     Blocked(Refusal),
+    /// The waiting uploads have used up their [budget](crate::LeafOptions::uploads) or the disk, or
+    /// 10,000 files wait.
+    #[error(
+        "the file has {bytes} bytes, and there is room for {room} beside the waiting uploads: upload it again after a sync, or cancel others"
+    )]
+    UploadsFull {
+        /// The length of the file.
+        bytes: u64,
+        /// The length of the longest file that had room.
+        room: u64,
+    },
+    /// The leaf has synced, but the mesh refuses the upload to this key, and maybe
+    /// [others](crate::Leaf::uploads). The leaf keeps trying, unless the upload is cancelled.
+    #[error("the leaf has synced, apart from the upload of {0}, which waits because {1}")]
+    RefusedUpload(String, UploadRefusal),
 }

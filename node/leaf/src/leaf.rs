@@ -64,6 +64,8 @@ pub struct LeafStatus {
     pub cloned_from: Option<LeafId>,
     /// The quota for which changes wait. They arrive by themselves when there is room.
     pub blocked: Option<Refusal>,
+    /// The number of waiting [uploads](Leaf::uploads).
+    pub uploads_waiting: usize,
 }
 
 impl Leaf {
@@ -123,17 +125,19 @@ impl Leaf {
         own
     }
 
-    /// Waits until a member has all earlier changes and readings of this leaf, and the leaf has the
-    /// changes of the member. The leaf also syncs without this call.
+    /// Waits until a member has all earlier changes, readings and uploads of this leaf, and the
+    /// leaf has the changes of the member. If the member reaches a majority, the uploads have left
+    /// the device by then. The leaf also syncs without this call.
     ///
     /// # Errors
     /// [`LeafError::NotSynced`] after the timeout, or [`LeafError::Denied`]. After a sync:
     /// [`LeafError::Damaged`], [`LeafError::Refused`], [`LeafError::Blocked`],
-    /// [`LeafError::Oversized`], or [`LeafError::RefusedLog`].
+    /// [`LeafError::Oversized`], [`LeafError::RefusedLog`], or [`LeafError::RefusedUpload`].
     pub fn sync(&self, timeout: Duration) -> Result<(), LeafError> {
         let mut state = self.shared.lock();
         let last = state.core.replica.waiting().next_back();
         let ends = state.device.readings.ends();
+        let uploads_end = state.device.uploads.begin_sync();
         state.core.refresh();
         state.core.retry_blocked();
         state.contact.callers += 1;
@@ -146,7 +150,8 @@ impl Leaf {
         };
         let has_sent = |it: &State| it.device.readings.has_sent(&ends);
         let mut state = self.shared.wait(timeout, |it| {
-            is_synced(it) && has_sent(it) || it.contact.denial.is_some()
+            let has_uploaded = || it.device.uploads.awaited(uploads_end).is_none();
+            is_synced(it) && has_sent(it) && has_uploaded() || it.contact.denial.is_some()
         });
         state.contact.callers -= 1;
         // The device may be switched off or imaged next.
@@ -161,6 +166,12 @@ impl Leaf {
             (Some(denial), _) => Err(LeafError::Denied(denial)),
             _ if !is_synced(&state) => Err(LeafError::NotSynced(delay_of(&state))),
             _ if !has_sent(&state) => Err(LeafError::NotSynced(state.device_delay())),
+            _ if let Some(key) = state.device.uploads.awaited(uploads_end) => {
+                Err(LeafError::NotSynced(state.upload_delay(key)))
+            }
+            _ if let Some(copy) = state.device.uploads.damaged.take() => {
+                Err(LeafError::Damaged(copy))
+            }
             _ if let Some(store) = state.store.as_mut().filter(|it| it.is_damaged) => {
                 store.is_damaged = false;
                 Err(LeafError::Damaged(store.folder.join(DAMAGED)))
@@ -170,6 +181,9 @@ impl Leaf {
             }
             (None, 0) if let Some(log) = state.device.readings.refused().next() => {
                 Err(LeafError::RefusedLog(log.to_string()))
+            }
+            (None, 0) if let Some((key, reason)) = state.device.uploads.refused() => {
+                Err(LeafError::RefusedUpload(key.to_string(), reason))
             }
             (None, 0) => state
                 .core
@@ -203,6 +217,7 @@ impl Leaf {
             near_limits: report.near_limits().collect(),
             cloned_from: state.device.guard.original,
             blocked: core.replica.obstacle(),
+            uploads_waiting: state.device.uploads.len(),
             member: contact.member.clone(),
             is_current: core.is_current(),
             waiting: core.replica.waiting().count(),

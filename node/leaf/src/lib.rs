@@ -17,7 +17,11 @@
 //! # Ok::<(), meshwork_leaf::LeafError>(())
 //! ```
 //!
-//! A [`Log`] takes readings that the device need not keep, and [`Leaf::download`] fetches a file.
+//! A [`Log`] takes readings that the device need not keep. [`Leaf::upload`] sends a file, and
+//! [`Leaf::download`] fetches a file.
+//!
+//! The leaf prints nothing. It reports connections, refusals and damage as `tracing` events, in the
+//! span `leaf` with its id.
 //!
 //! The feature `tls` (on by default) reaches members on port 443, and `document` edits documents.
 
@@ -37,6 +41,7 @@ mod options;
 #[doc(hidden)]
 pub mod packing;
 mod parts;
+mod piece_size;
 mod platform;
 #[doc(hidden)]
 pub mod proxy;
@@ -50,6 +55,7 @@ mod ticket;
 #[cfg(feature = "tls")]
 mod tls;
 mod transaction;
+mod uploads;
 mod values;
 mod watch;
 
@@ -58,11 +64,14 @@ pub use error::LeafError;
 pub use leaf::{Leaf, LeafStatus};
 pub use log::Log;
 pub use meshwork_crdt::{self as crdt, Kind, Op, Value};
-pub use meshwork_leaf_core::{Denial, LeafId, LeafLimit, Refusal, RefusedChange, WhenFull};
+pub use meshwork_leaf_core::{
+    Denial, LeafId, LeafLimit, Refusal, RefusedChange, UploadRefusal, WhenFull,
+};
 pub use meshwork_sync::SchemaViolation;
 pub use options::LeafOptions;
 #[doc(hidden)]
 pub use ticket::LeafTicket;
+pub use uploads::Upload;
 pub use values::{Counter, CustomValue, Flag, Keys, List, Register, Set};
 pub use watch::{Change, Watch};
 

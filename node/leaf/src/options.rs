@@ -8,8 +8,8 @@ use std::{fs, io, thread};
 use meshwork_cipher::Cipher;
 use meshwork_crdt::Merges;
 use meshwork_leaf_core::{
-    Denial, Labels, LeafCore, NAME_LABEL, Readings, Record, Replica, ReplicaSetup, WhenFull, bind,
-    needs_name, printable,
+    Denial, Labels, LeafCore, LeafId, NAME_LABEL, Readings, Record, Replica, ReplicaSetup,
+    WhenFull, bind, needs_name, printable,
 };
 
 use crate::channel::{identify, random};
@@ -22,9 +22,10 @@ use crate::platform::{serial_numbers, uptime};
 use crate::proxy::Proxy;
 use crate::segments::SegmentFiles;
 use crate::state::{Contact, Shared, State};
-use crate::store::{Header, LOG, Store};
+use crate::store::{DAMAGED, Header, LOG, Store};
 use crate::terms::{KnownTerms, TermsFile};
 use crate::ticket::LeafTicket;
+use crate::uploads::{Spool, UploadQueue};
 
 /// The options of a [`Leaf`].
 ///
@@ -42,6 +43,7 @@ pub struct LeafOptions {
     proxy: Option<String>,
     queue_bytes: Option<usize>,
     readings: Option<(u64, WhenFull)>,
+    uploads: Option<u64>,
     merges: Merges,
     cipher: Option<Cipher>,
 }
@@ -49,6 +51,8 @@ pub struct LeafOptions {
 impl LeafOptions {
     /// The default budget for waiting readings, which holds two months of a small one each second.
     pub const READINGS_BYTES: u64 = 512 << 20;
+    /// The default budget for waiting uploads.
+    pub const UPLOADS_BYTES: u64 = 1 << 30;
 
     /// Returns the default options.
     pub fn new() -> Self {
@@ -94,6 +98,13 @@ impl LeafOptions {
         self
     }
 
+    /// Limits the sum of the lengths of waiting [uploads](Leaf::upload). Beyond it, further uploads
+    /// fail with [`LeafError::UploadsFull`]. The default is [`UPLOADS_BYTES`](Self::UPLOADS_BYTES).
+    pub const fn uploads(mut self, bytes: u64) -> Self {
+        self.uploads = Some(bytes);
+        self
+    }
+
     /// Encrypts the files of the leaf, including the names of its keys, with 32 random bytes.
     ///
     /// Existing plain files are rewritten. From then on, the leaf opens only with this key.
@@ -136,6 +147,10 @@ impl LeafOptions {
             .map(|url| Proxy::parse(url).ok_or(LeafError::Proxy))
             .transpose()?;
         let state = self.load(folder, ticket)?;
+        // The span has the highest level, so that it also surrounds warnings under a strict filter.
+        let span = tracing::error_span!("leaf", id = %state.core.replica.identity().id);
+        span.in_scope(|| report_damage(&state));
+
         let parts = PartsFile::load(&state.folder()?, self.cipher.clone());
         let poll = mio::Poll::new().map_err(failed)?;
         let waker = mio::Waker::new(poll.registry(), mio::Token(0)).map_err(failed)?;
@@ -144,6 +159,7 @@ impl LeafOptions {
             changed: Condvar::new(),
             waker,
             downloading: Mutex::new(parts),
+            spooling: Mutex::new(()),
             transacting: Default::default(),
         });
         let connector = Connector {
@@ -154,7 +170,7 @@ impl LeafOptions {
         };
         thread::Builder::new()
             .name("meshwork-leaf".into())
-            .spawn(move || connector.run(poll))
+            .spawn(move || span.in_scope(|| connector.run(poll)))
             .map_err(failed)?;
         Ok(Leaf::new(shared))
     }
@@ -213,10 +229,10 @@ impl LeafOptions {
         }
         // On a full disk, the members send the terms again.
         drop(terms.save());
-        let readings = self.open_readings(&store.folder).map_err(failed)?;
+        let device = self.open_device(&store.folder, terms, replica.identity().id);
         let mut state = State {
             core: LeafCore::new(replica),
-            device: Device::new(readings, terms),
+            device: device.map_err(failed)?,
             header,
             store: Some(store),
             opened: uptime(),
@@ -226,12 +242,16 @@ impl LeafOptions {
         state.save().map(|()| state)
     }
 
-    fn open_readings(&self, folder: &Path) -> io::Result<Readings<SegmentFiles>> {
+    fn open_device(&self, folder: &Path, terms: TermsFile, id: LeafId) -> io::Result<Device> {
         let budget = self
             .readings
             .unwrap_or((Self::READINGS_BYTES, WhenFull::Refuse));
         let files = SegmentFiles::open(folder, self.cipher.clone(), budget.0)?;
-        Readings::open(files, random()?, budget)
+        let readings = Readings::open(files, random()?, budget)?;
+
+        let spool = Spool::new(folder, self.cipher.clone());
+        let uploads = UploadQueue::open(spool, self.uploads.unwrap_or(Self::UPLOADS_BYTES), id)?;
+        Ok(Device::new(readings, uploads, terms))
     }
 
     /// Returns the labels of a leaf before its first contact.
@@ -265,5 +285,15 @@ impl LeafOptions {
             fs::remove_file(folder.join("leaf.probe"))?;
         }
         Ok(is_clone)
+    }
+}
+
+fn report_damage(state: &State) {
+    let store = state.store.as_ref().filter(|it| it.is_damaged);
+    let log = store.map(|it| it.folder.join(DAMAGED));
+
+    for copy in log.iter().chain(&state.device.uploads.damaged) {
+        let copy = copy.display();
+        tracing::warn!(%copy, "the store was damaged, and the leaf continues with its intact parts");
     }
 }

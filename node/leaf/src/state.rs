@@ -30,6 +30,8 @@ pub(crate) struct Shared {
     pub(crate) waker: mio::Waker,
     /// Held during a download.
     pub(crate) downloading: Mutex<PartsFile>,
+    /// Held while a file is copied for an upload.
+    pub(crate) spooling: Mutex<()>,
     /// The threads with a transaction, in their order. The first one runs.
     pub(crate) transacting: (Mutex<Vec<ThreadId>>, Condvar),
 }
@@ -158,7 +160,8 @@ impl State {
         let now_ms = self.now_ms();
         let mut report = self.device.readings.report(now_ms);
         let disk = self.contact.store_problem.as_ref().map(|_| LeafLimit::Disk);
-        for limit in self.core.near_limits(now_ms).chain(disk) {
+        let uploads = self.device.uploads.near_limits();
+        for limit in self.core.near_limits(now_ms).chain(disk).chain(uploads) {
             report.limits |= limit.bit();
         }
         report
@@ -181,6 +184,14 @@ impl State {
             }
             .into()
         })
+    }
+
+    /// Returns the reason why an upload waits.
+    pub(crate) fn upload_delay(&self, key: &Key) -> String {
+        if !self.device.readings.is_connected() {
+            return self.device_delay();
+        }
+        format!("the upload of {key} {}", self.device.uploads.delay_of(key))
     }
 
     /// Returns a key that the leaf replicates.

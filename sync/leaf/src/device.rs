@@ -53,6 +53,8 @@ pub enum LeafLimit {
     Quota,
     /// Its rights, which do not cover a log with waiting readings.
     Rights,
+    /// The budget or the disk space for waiting uploads.
+    Uploads,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,13 +118,14 @@ pub enum NoFile {
 }
 
 impl LeafLimit {
-    const NAMES: [(Self, &str); 6] = [
+    const NAMES: [(Self, &str); 7] = [
         (Self::Keys, "keys"),
         (Self::Queue, "queue"),
         (Self::Readings, "readings"),
         (Self::Disk, "disk"),
         (Self::Quota, "quota"),
         (Self::Rights, "rights"),
+        (Self::Uploads, "uploads"),
     ];
 
     #[doc(hidden)]

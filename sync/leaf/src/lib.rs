@@ -20,6 +20,7 @@ mod deadlines;
 mod device;
 mod documents;
 mod entry;
+mod files;
 mod fold;
 mod identity;
 pub mod json;
@@ -47,6 +48,7 @@ pub use device::{
     DeviceReport, DeviceTerms, FILE_PIECE_BYTES_MAX, FilePiece, FileRange, FromDevice, Gateways,
     Greeting, LeafLimit, NoFile, ToDevice, decode_marked, encode_marked,
 };
+pub use files::UploadRefusal;
 pub use identity::{
     ID_PLACEHOLDER, LeafId, LeafIdentity, ParseLeafId, expand, may_append, may_write, prefixes_of,
 };
@@ -85,9 +87,14 @@ pub mod internals {
         outcome_of, rests_on_tags, tag_record, tagged,
     };
     pub use crate::deadlines::is_unexpired;
+    pub use crate::files::{
+        FileAnswer, FileRequest, MemberCapabilities, OfferedFile, REPLACED_VERSIONS_MAX,
+        UPLOAD_PIECE_BYTES_MAX,
+    };
     pub use crate::ledger::DotLedger;
     pub use crate::message::{appended, encode_short};
     pub use crate::origin::WriteOrigin;
     pub use crate::readings::{ESTIMATE_MARK, ReadingTags, segment_bytes};
     pub use crate::renewals::RenewedState;
+    pub use crate::replay::renamed;
 }

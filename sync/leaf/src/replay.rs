@@ -188,7 +188,7 @@ impl Replica {
     }
 }
 
-pub(crate) fn renamed(key: &Key, from: LeafId, to: LeafId) -> Option<Key> {
+pub fn renamed(key: &Key, from: LeafId, to: LeafId) -> Option<Key> {
     let name = str::from_utf8(key.name())
         .ok()?
         .replace(&from.to_string(), &to.to_string());

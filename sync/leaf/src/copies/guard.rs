@@ -132,6 +132,18 @@ impl CopyGuard {
         self.is_named || renamed(stream, id, LeafId::default()).is_some_and(|it| it != *stream)
     }
 
+    /// Makes the check-in due that precedes the first readings, because a file is about to be sent.
+    pub fn expect_file(&mut self) {
+        if self.check_in == CheckIn::BeforeReadings {
+            self.check_in = CheckIn::Due;
+        }
+    }
+
+    /// Whether the device has yet to learn if it is a clone. Ask after [`Self::poll_batch`].
+    pub const fn awaits_check_in(&self) -> bool {
+        matches!(self.check_in, CheckIn::Due | CheckIn::Queued(_))
+    }
+
     /// Returns an empty change. Store it, and only then apply it. A full disk may drop it.
     pub fn poll_check_in(
         &mut self,
