@@ -144,7 +144,11 @@ fn ask(
         && let Some(left) = end.checked_duration_since(Instant::now())
     {
         socket.set_read_timeout(Some(left))?;
-        let (_, from) = socket.recv_from(&mut heard)?;
+        let from = match socket.recv_from(&mut heard) {
+            // The system never restarts a read with a timeout after a signal.
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            received => received?.1,
+        };
         // A gateway also answers with its addresses on other networks.
         if let Some(call) = Call::open(&heard, CallKey::of_announcements(&mesh))
             && call.address.ip() == from.ip()

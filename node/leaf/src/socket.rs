@@ -1,6 +1,7 @@
 //! The WebSocket from a leaf to a member.
 
-use std::io::{self, Read, Write};
+use std::io::{self, IoSlice, Read, Write};
+use std::net::Shutdown;
 use std::time::{Duration, Instant};
 
 use meshwork_leaf_core::LinkEnd;
@@ -30,6 +31,40 @@ pub(crate) enum Broken {
 trait Stream: Read + Write {}
 
 impl<T: Read + Write> Stream for T {}
+
+/// A TCP connection that raises no `SIGPIPE`.
+struct Transport(mio::net::TcpStream);
+
+impl Read for Transport {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer)
+    }
+}
+
+impl Write for Transport {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
+    }
+
+    /// TLS writes its records with this call. The standard library would use `writev`, which raises
+    /// `SIGPIPE` on a reset connection, whereas `write` sends with `MSG_NOSIGNAL`.
+    fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        let parts = Vec::from_iter(parts.iter().map(|it| &**it));
+        self.write(&parts.concat())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+impl Drop for Transport {
+    /// Closing does not end the connection while a forked child has a copy of the socket.
+    fn drop(&mut self) {
+        // The call fails only if the connection has ended already.
+        drop(self.0.shutdown(Shutdown::Both));
+    }
+}
 
 /// A WebSocket that never blocks, so that it receives while it sends.
 pub(crate) struct Socket<'a> {
@@ -61,6 +96,7 @@ impl<'a> Socket<'a> {
             Token(1),
             Interest::READABLE | Interest::WRITABLE,
         )?;
+        let stream = Transport(stream);
         let stream: Box<dyn Stream> = match has_tls(&url) {
             false => Box::new(stream),
             #[cfg(feature = "tls")]
