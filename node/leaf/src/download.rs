@@ -139,6 +139,13 @@ impl Leaf {
     ) -> Result<FilePiece, LeafError> {
         let begun = Instant::now();
         loop {
+            if self.is_cancelled() {
+                return Err(LeafError::NotDownloaded(
+                    key.to_string(),
+                    "it was cancelled".into(),
+                ));
+            }
+
             let mut state = self.shared.lock();
             let key = key.clone();
             let name = key.to_string();
@@ -147,7 +154,9 @@ impl Leaf {
             drop(state);
             self.shared.wake();
             let left = patience.saturating_sub(begun.elapsed());
-            let mut state = self.shared.wait(left, |it| it.device.answer.is_some());
+            let mut state = self
+                .shared
+                .wait(left, |it| it.device.answer.is_some() || self.is_cancelled());
             state.contact.callers -= 1;
             state.device.wanted = None;
             let reason = match state.device.answer.take() {
@@ -164,7 +173,7 @@ impl Leaf {
             if begun.elapsed() + SECOND >= patience {
                 return Err(LeafError::NotDownloaded(name, reason));
             }
-            self.shared.wait(SECOND, |_| false).folder()?;
+            self.shared.wait(SECOND, |_| self.is_cancelled()).folder()?;
         }
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use meshwork_crdt::ReplicaId;
 use meshwork_leaf_core::{LeafId, LeafLimit, Record, Refusal, RefusedChange};
 
+use crate::cancel::Canceller;
 use crate::error::LeafError;
 use crate::options::LeafOptions;
 use crate::state::{Place, Shared, State};
@@ -22,7 +23,8 @@ use crate::values::Keys;
 #[derive(Clone, Debug)]
 pub struct Leaf {
     pub(crate) keys: Keys,
-    _opened: Arc<Opened>,
+    pub(crate) canceller: Option<Canceller>,
+    opened: Arc<Opened>,
 }
 
 #[derive(Debug)]
@@ -72,7 +74,8 @@ impl Leaf {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
         Self {
             keys: Keys::new(Arc::clone(&shared), Place::default()),
-            _opened: Arc::new(Opened(shared)),
+            canceller: None,
+            opened: Arc::new(Opened(shared)),
         }
     }
 
@@ -100,6 +103,12 @@ impl Leaf {
     /// Returns the default options.
     pub fn options() -> LeafOptions {
         LeafOptions::default()
+    }
+
+    /// Closes the leaf for all its clones, and releases its folder. Waiting calls of other threads
+    /// return, and later writes fail with [`LeafError::Closed`].
+    pub fn close(&self) {
+        self.opened.close();
     }
 
     /// Returns the id of the leaf. It changes only if the store turns out to be a clone.
@@ -151,7 +160,8 @@ impl Leaf {
         let has_sent = |it: &State| it.device.readings.has_sent(&ends);
         let mut state = self.shared.wait(timeout, |it| {
             let has_uploaded = || it.device.uploads.awaited(uploads_end).is_none();
-            is_synced(it) && has_sent(it) && has_uploaded() || it.contact.denial.is_some()
+            let is_done = is_synced(it) && has_sent(it) && has_uploaded();
+            is_done || it.contact.denial.is_some() || self.is_cancelled()
         });
         state.contact.callers -= 1;
         // The device may be switched off or imaged next.
@@ -273,6 +283,12 @@ impl Deref for Leaf {
 
 impl Drop for Opened {
     fn drop(&mut self) {
+        self.close();
+    }
+}
+
+impl Opened {
+    fn close(&self) {
         self.0.lock().look_at_clock();
         let mut state = self.0.lock();
         state.save_confirmations();

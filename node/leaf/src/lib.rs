@@ -25,6 +25,7 @@
 //!
 //! The feature `tls` (on by default) reaches members on port 443, and `document` edits documents.
 
+mod cancel;
 #[doc(hidden)]
 pub mod channel;
 mod connection;
@@ -59,6 +60,7 @@ mod uploads;
 mod values;
 mod watch;
 
+pub use cancel::Canceller;
 pub use download::Downloaded;
 pub use error::LeafError;
 pub use leaf::{Leaf, LeafStatus};
