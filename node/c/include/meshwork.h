@@ -9,6 +9,8 @@
  * MESHWORK_FAILED, and meshwork_stop() there does not affect the node. A child process that needs
  * a node opens one in a folder of its own.
  *
+ * The library prints nothing and installs no signal handler, and its threads block signals.
+ *
  *     meshwork_node *node;
  *     if (meshwork_open("data", "greenhouse", NULL, &node) != MESHWORK_OK)
  *         return fprintf(stderr, "%s\n", meshwork_error()), 1;
@@ -55,6 +57,34 @@ typedef void (*meshwork_each)(void *context, const void *element, size_t size);
  * valid until the next one.
  */
 const char *meshwork_error(void);
+
+/* Returns the kind of the same failure, or 0 before the first. meshwork_leaf.h has further kinds. */
+int meshwork_error_kind(void);
+
+#define MESHWORK_ERROR_OTHER 1    /* only meshwork_error() describes the failure */
+#define MESHWORK_ERROR_ARGUMENT 2 /* an argument is missing or malformed */
+#define MESHWORK_ERROR_FORKED 3   /* the handle belongs to the parent process */
+#define MESHWORK_ERROR_PANIC 4    /* a fault in Meshwork itself */
+
+/* The levels of the log. */
+#define MESHWORK_LOG_ERROR 1
+#define MESHWORK_LOG_WARN 2
+#define MESHWORK_LOG_INFO 3
+#define MESHWORK_LOG_DEBUG 4
+#define MESHWORK_LOG_TRACE 5
+
+/*
+ * A function that receives the log. `target` names a module, such as "meshwork_leaf::connection".
+ * The texts are valid only during the call. The function runs on any thread, also on several at
+ * once, and should return quickly. Its own calls of the library fail with MESHWORK_INVALID.
+ */
+typedef void (*meshwork_log)(void *context, int level, const char *target, const char *message);
+
+/*
+ * Sends the log of all nodes and leaves in this process to a function, up to a level. NULL turns the
+ * log off, which is the default. When this call returns, the previous function no longer runs.
+ */
+int meshwork_set_log(int level, meshwork_log log, void *context);
 
 /* Frees a value, key or ticket that a function returned. NULL is ignored. */
 void meshwork_free(void *given);

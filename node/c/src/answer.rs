@@ -4,59 +4,98 @@ use core::ffi::{CStr, c_char, c_int, c_void};
 use core::fmt::Display;
 use core::{ptr, slice};
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::ffi::CString;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use meshwork_guest::catch_panic;
 use serde_json::value::RawValue;
 
 pub(crate) const OK: c_int = 0;
 pub(crate) const NOTHING: c_int = 1;
-const INVALID: c_int = 2;
-const FAILED: c_int = 3;
+pub(crate) const INVALID: c_int = 2;
+pub(crate) const FAILED: c_int = 3;
+
+const ERROR_OTHER: c_int = 1;
+const ERROR_ARGUMENT: c_int = 2;
+const ERROR_FORKED: c_int = 3;
+const ERROR_PANIC: c_int = 4;
 
 /// The reason why a call failed.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Failure {
+    /// The result of the call.
     pub(crate) code: c_int,
+    /// The result of `meshwork_error_kind`.
+    pub(crate) kind: c_int,
     pub(crate) why: String,
 }
 
 thread_local! {
     static LATEST: RefCell<CString> = RefCell::default();
+    static LATEST_KIND: Cell<c_int> = const { Cell::new(0) };
 }
 
 impl Failure {
+    pub(crate) fn new(code: c_int, kind: c_int, why: impl Display) -> Self {
+        let why = why.to_string();
+        Self { code, kind, why }
+    }
+
     /// A mistake of the caller.
     pub(crate) fn invalid(why: impl Display) -> Self {
-        let why = why.to_string();
-        Self { code: INVALID, why }
+        Self::new(INVALID, ERROR_ARGUMENT, why)
     }
 
     pub(crate) fn failed(why: impl Display) -> Self {
-        let why = why.to_string();
-        Self { code: FAILED, why }
+        Self::new(FAILED, ERROR_OTHER, why)
     }
+
+    pub(crate) fn forked(why: impl Display) -> Self {
+        Self::new(FAILED, ERROR_FORKED, why)
+    }
+}
+
+/// Runs a function, and turns its panic into a failure.
+pub(crate) fn without_panic<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
+    catch_panic(work).unwrap_or_else(|message| {
+        let why = format!("a fault in Meshwork itself: {message}");
+        Err(Failure::new(FAILED, ERROR_PANIC, why))
+    })
 }
 
 /// Runs the work of a call, and stores the reason of a failure for this thread. A panic does not
 /// unwind into C.
 pub(crate) fn call(work: impl FnOnce() -> Result<c_int, Failure>) -> c_int {
-    let done = catch_unwind(AssertUnwindSafe(work));
-    let done = done.unwrap_or_else(|_| Err(Failure::failed("a fault in Meshwork itself")));
-    let Failure { code, why } = match done {
+    // The code that has logged may hold a lock that the call needs.
+    let done = match meshwork_guest::log::is_receiving() {
+        true => Err(Failure::invalid(
+            "the function for the log cannot call the library: pass its message to another thread",
+        )),
+        false => without_panic(work),
+    };
+    let Failure { code, kind, why } = match done {
         Ok(code) => return code,
         Err(failure) => failure,
     };
+
     let why = CString::new(why.replace('\0', " ")).unwrap_or_default();
-    LATEST.with_borrow_mut(|latest| *latest = why);
+    LATEST_KIND.set(kind);
+    // Handlers of `atexit` run after the text of their thread was destroyed.
+    drop(LATEST.try_with(|latest| latest.replace(why)));
     code
 }
 
 /// See the header.
 #[unsafe(no_mangle)]
 pub extern "C" fn meshwork_error() -> *const c_char {
-    LATEST.with_borrow(|latest| latest.as_ptr())
+    let latest = LATEST.try_with(|latest| latest.borrow().as_ptr());
+    latest.unwrap_or(c"the thread is ending, and keeps no text: see meshwork_error_kind()".as_ptr())
+}
+
+/// See the header.
+#[unsafe(no_mangle)]
+pub extern "C" fn meshwork_error_kind() -> c_int {
+    LATEST_KIND.get()
 }
 
 /// Reads a text that must not be missing. `what` is its name in messages.
@@ -104,13 +143,29 @@ pub(crate) unsafe fn set<T>(to: *mut T, value: T) -> Result<(), Failure> {
 
 /// Copies the caller's bytes.
 pub(crate) unsafe fn bytes(from: *const c_void, size: usize) -> Result<Vec<u8>, Failure> {
+    // SAFETY: the caller has passed this many bytes, as the header requires.
+    unsafe { borrowed(from, size) }.map(Vec::from)
+}
+
+/// Borrows the caller's bytes, for contents that are too large to copy.
+pub(crate) unsafe fn borrowed<'a>(from: *const c_void, size: usize) -> Result<&'a [u8], Failure> {
     match (from.is_null(), size) {
-        (_, 0) => Ok(Vec::new()),
+        (_, 0) => Ok(&[]),
         (true, _) => Err(Failure::invalid("there is no value")),
         // SAFETY: the caller has passed this many bytes, as the header requires.
-        (false, _) => Ok(unsafe { slice::from_raw_parts(from.cast(), size) }.to_vec()),
+        (false, _) => Ok(unsafe { slice::from_raw_parts(from.cast(), size) }),
     }
 }
+
+/// The caller's pointer for a function that runs on the threads of the library.
+#[derive(Clone, Copy)]
+#[repr(transparent)]
+pub(crate) struct Context(*mut c_void);
+
+// SAFETY: the library only passes the pointer back, and the header says that any thread does so.
+unsafe impl Send for Context {}
+// SAFETY: the same as for `Send`.
+unsafe impl Sync for Context {}
 
 /// The caller's function for each element or key.
 pub(crate) type Each =
@@ -154,6 +209,16 @@ pub(crate) fn give(bytes: &[u8]) -> *mut c_void {
         ptr::copy_nonoverlapping(bytes.as_ptr(), given, bytes.len());
         given.add(bytes.len()).write(0);
         given.cast()
+    }
+}
+
+/// Hands a text or bytes to the caller.
+pub(crate) unsafe fn give_to(to: *mut *mut c_void, bytes: impl AsRef<[u8]>) -> Result<(), Failure> {
+    // SAFETY: the caller's pointer is valid, as the header requires.
+    unsafe {
+        // A missing pointer must fail before the allocation.
+        set(to, ptr::null_mut())?;
+        set(to, give(bytes.as_ref()))
     }
 }
 

@@ -3,6 +3,7 @@
 
 mod answer;
 mod leaf;
+mod log;
 #[cfg(feature = "node")]
 mod node;
 

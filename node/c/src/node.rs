@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meshwork_guest::GuestMesh;
 use meshwork_node::config::NetLimits;
 use meshwork_node::encryption::UnlockedFolder;
 use meshwork_node::setup::SetupOptions;
@@ -20,7 +21,7 @@ use crate::answer::{
 #[derive(Debug)]
 pub struct MeshworkWatch {
     watch: Watch,
-    node: Arc<BlockingMesh>,
+    node: Arc<GuestMesh>,
 }
 
 /// `meshwork_options` of the header.
@@ -58,27 +59,27 @@ impl MeshworkOptions<'_> {
     }
 }
 
-unsafe fn known<'a>(node: *const BlockingMesh) -> Result<&'a BlockingMesh, Failure> {
+unsafe fn known<'a>(node: *const GuestMesh) -> Result<&'a GuestMesh, Failure> {
     // SAFETY: the pointer comes from this library, and the caller has not stopped the node, as the
     // header requires.
     let node = unsafe { node.as_ref() };
     let node = node.ok_or_else(|| Failure::invalid("there is no node"))?;
-    node.check().map_err(Failure::failed)?;
+    node.check().map_err(Failure::forked)?;
     Ok(node)
 }
 
 /// Returns the node, and the namespace and name of a key.
 unsafe fn at<'a>(
-    node: *const BlockingMesh,
+    node: *const GuestMesh,
     key: *const c_char,
-) -> Result<(&'a BlockingMesh, Namespace, &'a str), Failure> {
+) -> Result<(&'a GuestMesh, Namespace, &'a str), Failure> {
     // SAFETY: the caller's pointers are valid, as the header requires.
     let (node, key) = unsafe { (known(node)?, text("key", key)?) };
     let (namespace, name) = node.place(key).map_err(Failure::invalid)?;
     Ok((node, namespace, name))
 }
 
-unsafe fn hand_out(node: BlockingMesh, to: *mut *const BlockingMesh) -> Result<c_int, Failure> {
+unsafe fn hand_out(node: GuestMesh, to: *mut *const GuestMesh) -> Result<c_int, Failure> {
     // SAFETY: the caller's pointer is valid, as the header requires.
     unsafe { set(to, Arc::into_raw(Arc::new(node)))? };
     Ok(OK)
@@ -90,7 +91,7 @@ pub unsafe extern "C" fn meshwork_open(
     folder: *const c_char,
     mesh_name: *const c_char,
     listen: *const c_char,
-    node: *mut *const BlockingMesh,
+    node: *mut *const GuestMesh,
 ) -> c_int {
     // SAFETY: the caller's pointers are valid, as the header requires. This holds for all functions
     // below.
@@ -103,7 +104,7 @@ pub unsafe extern "C" fn meshwork_open_with(
     folder: *const c_char,
     mesh_name: *const c_char,
     options: Option<&MeshworkOptions<'_>>,
-    node: *mut *const BlockingMesh,
+    node: *mut *const GuestMesh,
 ) -> c_int {
     let options = options.copied().unwrap_or_default();
     // SAFETY: see `meshwork_open`.
@@ -111,7 +112,10 @@ pub unsafe extern "C" fn meshwork_open_with(
         set(node, ptr::null())?;
         let (folder, mesh_name) = (text("folder", folder)?, text("mesh", mesh_name)?);
         let (listen, _unlocked) = (options.address()?, options.unlock(folder)?);
-        let opened = BlockingMesh::open_with(folder, mesh_name, listen, options.limits());
+        let limits = options.limits();
+
+        let open = || BlockingMesh::open_with(folder, mesh_name, listen, limits);
+        let opened = GuestMesh::start(folder, open);
         hand_out(opened.map_err(Failure::failed)?, node)
     })
 }
@@ -123,7 +127,7 @@ pub unsafe extern "C" fn meshwork_join(
     ticket: *const c_char,
     name: *const c_char,
     listen: *const c_char,
-    node: *mut *const BlockingMesh,
+    node: *mut *const GuestMesh,
 ) -> c_int {
     // SAFETY: see `meshwork_open`.
     unsafe {
@@ -144,7 +148,7 @@ pub unsafe extern "C" fn meshwork_join_with(
     ticket: *const c_char,
     name: *const c_char,
     options: Option<&MeshworkOptions<'_>>,
-    node: *mut *const BlockingMesh,
+    node: *mut *const GuestMesh,
 ) -> c_int {
     let options = options.copied().unwrap_or_default();
     // SAFETY: see `meshwork_open`.
@@ -158,7 +162,10 @@ pub unsafe extern "C" fn meshwork_join_with(
             ..SetupOptions::default()
         };
         let _unlocked = options.unlock(folder)?;
-        let joined = BlockingMesh::join_with(folder, &ticket, &setup, options.limits());
+        let limits = options.limits();
+
+        let join = || BlockingMesh::join_with(folder, &ticket, &setup, limits);
+        let joined = GuestMesh::start(folder, join);
         hand_out(joined.map_err(Failure::failed)?, node)
     })
 }
@@ -170,7 +177,7 @@ pub unsafe extern "C" fn meshwork_open_encrypted(
     key: Option<&[u8; 32]>,
     mesh_name: *const c_char,
     listen: *const c_char,
-    node: *mut *const BlockingMesh,
+    node: *mut *const GuestMesh,
 ) -> c_int {
     // SAFETY: see `meshwork_open`.
     call(|| unsafe {
@@ -188,7 +195,7 @@ pub unsafe extern "C" fn meshwork_join_encrypted(
     ticket: *const c_char,
     name: *const c_char,
     listen: *const c_char,
-    node: *mut *const BlockingMesh,
+    node: *mut *const GuestMesh,
 ) -> c_int {
     // SAFETY: see `meshwork_open`.
     call(|| unsafe {
@@ -205,12 +212,11 @@ fn unlock(folder: &str, key: Option<&[u8; 32]>) -> Result<UnlockedFolder, Failur
 
 /// See the header.
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn meshwork_stop(node: *const BlockingMesh) {
+pub unsafe extern "C" fn meshwork_stop(node: *const GuestMesh) {
     if !node.is_null() {
-        // SAFETY: the caller gives the node back, as the header requires.
-        let node = unsafe { Arc::from_raw(node) };
         call(|| {
-            node.stop();
+            // SAFETY: the caller gives the node back, as the header requires.
+            unsafe { Arc::from_raw(node) }.stop();
             Ok(OK)
         });
     }
@@ -219,7 +225,7 @@ pub unsafe extern "C" fn meshwork_stop(node: *const BlockingMesh) {
 /// See the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn meshwork_invite(
-    node: *const BlockingMesh,
+    node: *const GuestMesh,
     valid_seconds: c_uint,
     ticket: *mut *mut c_char,
 ) -> c_int {
@@ -238,7 +244,7 @@ pub unsafe extern "C" fn meshwork_invite(
 /// See the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn meshwork_put(
-    node: *const BlockingMesh,
+    node: *const GuestMesh,
     key: *const c_char,
     value: *const c_void,
     size: usize,
@@ -254,7 +260,7 @@ pub unsafe extern "C" fn meshwork_put(
 /// See the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn meshwork_update(
-    node: *const BlockingMesh,
+    node: *const GuestMesh,
     key: *const c_char,
     json: *const c_char,
 ) -> c_int {
@@ -269,7 +275,7 @@ pub unsafe extern "C" fn meshwork_update(
 /// See the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn meshwork_merge(
-    node: *const BlockingMesh,
+    node: *const GuestMesh,
     key: *const c_char,
     json: *const c_char,
 ) -> c_int {
@@ -284,7 +290,7 @@ pub unsafe extern "C" fn meshwork_merge(
 /// See the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn meshwork_get(
-    node: *const BlockingMesh,
+    node: *const GuestMesh,
     key: *const c_char,
     value: *mut *mut c_void,
     size: *mut usize,
@@ -300,7 +306,7 @@ pub unsafe extern "C" fn meshwork_get(
 
 /// See the header.
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn meshwork_delete(node: *const BlockingMesh, key: *const c_char) -> c_int {
+pub unsafe extern "C" fn meshwork_delete(node: *const GuestMesh, key: *const c_char) -> c_int {
     // SAFETY: see `meshwork_open`.
     call(|| unsafe {
         let (node, namespace, name) = at(node, key)?;
@@ -312,7 +318,7 @@ pub unsafe extern "C" fn meshwork_delete(node: *const BlockingMesh, key: *const 
 /// See the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn meshwork_counter_add(
-    node: *const BlockingMesh,
+    node: *const GuestMesh,
     key: *const c_char,
     amount: i64,
 ) -> c_int {
@@ -327,7 +333,7 @@ pub unsafe extern "C" fn meshwork_counter_add(
 /// See the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn meshwork_counter_get(
-    node: *const BlockingMesh,
+    node: *const GuestMesh,
     key: *const c_char,
     total: *mut i64,
 ) -> c_int {
@@ -344,7 +350,7 @@ pub unsafe extern "C" fn meshwork_counter_get(
 /// See the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn meshwork_set_add(
-    node: *const BlockingMesh,
+    node: *const GuestMesh,
     key: *const c_char,
     element: *const c_void,
     size: usize,
@@ -360,7 +366,7 @@ pub unsafe extern "C" fn meshwork_set_add(
 /// See the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn meshwork_set_remove(
-    node: *const BlockingMesh,
+    node: *const GuestMesh,
     key: *const c_char,
     element: *const c_void,
     size: usize,
@@ -376,7 +382,7 @@ pub unsafe extern "C" fn meshwork_set_remove(
 /// See the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn meshwork_set_each(
-    node: *const BlockingMesh,
+    node: *const GuestMesh,
     key: *const c_char,
     each: Option<Each>,
     context: *mut c_void,
@@ -396,7 +402,7 @@ pub unsafe extern "C" fn meshwork_set_each(
 /// See the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn meshwork_list_push(
-    node: *const BlockingMesh,
+    node: *const GuestMesh,
     key: *const c_char,
     element: *const c_void,
     size: usize,
@@ -412,7 +418,7 @@ pub unsafe extern "C" fn meshwork_list_push(
 /// See the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn meshwork_list_take(
-    node: *const BlockingMesh,
+    node: *const GuestMesh,
     key: *const c_char,
     element: *mut *mut c_void,
     size: *mut usize,
@@ -430,7 +436,7 @@ pub unsafe extern "C" fn meshwork_list_take(
 /// See the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn meshwork_list_each(
-    node: *const BlockingMesh,
+    node: *const GuestMesh,
     key: *const c_char,
     each: Option<Each>,
     context: *mut c_void,
@@ -450,7 +456,7 @@ pub unsafe extern "C" fn meshwork_list_each(
 /// See the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn meshwork_keys(
-    node: *const BlockingMesh,
+    node: *const GuestMesh,
     prefix: *const c_char,
     each: Option<Each>,
     context: *mut c_void,
@@ -471,7 +477,7 @@ pub unsafe extern "C" fn meshwork_keys(
 
 /// See the header.
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn meshwork_keep(node: *const BlockingMesh, prefix: *const c_char) -> c_int {
+pub unsafe extern "C" fn meshwork_keep(node: *const GuestMesh, prefix: *const c_char) -> c_int {
     // SAFETY: see `meshwork_open`.
     call(|| unsafe {
         let prefix = Prefix::parse(text("prefix", prefix)?).map_err(Failure::invalid)?;
@@ -482,7 +488,7 @@ pub unsafe extern "C" fn meshwork_keep(node: *const BlockingMesh, prefix: *const
 
 /// See the header.
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn meshwork_synced(node: *const BlockingMesh, timeout_ms: c_uint) -> c_int {
+pub unsafe extern "C" fn meshwork_synced(node: *const GuestMesh, timeout_ms: c_uint) -> c_int {
     // SAFETY: see `meshwork_open`.
     call(|| unsafe {
         let node = known(node)?;
@@ -494,7 +500,7 @@ pub unsafe extern "C" fn meshwork_synced(node: *const BlockingMesh, timeout_ms: 
 /// See the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn meshwork_watch_open(
-    node: *const BlockingMesh,
+    node: *const GuestMesh,
     prefix: *const c_char,
     watch: *mut *mut MeshworkWatch,
 ) -> c_int {
@@ -532,7 +538,7 @@ pub unsafe extern "C" fn meshwork_watch_next(
             watch.ok_or_else(|| Failure::invalid("there is no watch"))?;
         let timeout = Duration::from_millis(timeout_ms.into());
         let next = async { tokio::time::timeout(timeout, watch.next()).await };
-        match node.try_wait(next).map_err(Failure::failed)? {
+        match node.try_wait(next).map_err(Failure::forked)? {
             Err(_elapsed) => Ok(NOTHING),
             Ok(None) => Err(Failure::failed("the node has stopped")),
             Ok(Some(WatchEvent::Changed(changed))) => {
@@ -549,8 +555,12 @@ pub unsafe extern "C" fn meshwork_watch_next(
 /// See the header.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn meshwork_watch_close(watch: *mut MeshworkWatch) {
-    if !watch.is_null() {
-        // SAFETY: the caller gives the watch back, as the header requires.
-        drop(unsafe { Box::from_raw(watch) });
-    }
+    // SAFETY: the caller gives the watch back, as the header requires.
+    call(|| unsafe {
+        // In a forked child, dropping the watch could need a lock that a lost thread holds.
+        if watch.as_ref().is_some_and(|it| it.node.check().is_ok()) {
+            drop(Box::from_raw(watch));
+        }
+        Ok(OK)
+    });
 }

@@ -1,6 +1,7 @@
 //! Meshwork for programs in Python. `meshwork.pyi` documents each function.
 
 mod custom;
+mod logging;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -9,6 +10,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use meshwork_guest::GuestMesh;
 use meshwork_node::config::NetLimits;
 use meshwork_node::encryption::UnlockedFolder;
 use meshwork_node::setup::SetupOptions;
@@ -32,14 +34,15 @@ pyo3::create_exception!(
 /// A running node.
 #[pyclass(frozen, module = "meshwork")]
 #[derive(Debug)]
-struct Node(Arc<BlockingMesh>);
+struct Node(Arc<GuestMesh>);
 
 /// An iterator over the keys that change.
 #[pyclass(frozen, module = "meshwork")]
 #[derive(Debug)]
 struct Watch {
-    watch: Mutex<meshwork_node::Watch>,
-    node: Arc<BlockingMesh>,
+    /// Taken when the value is dropped in a forked child.
+    watch: Mutex<Option<meshwork_node::Watch>>,
+    node: Arc<GuestMesh>,
     timeout: Option<Duration>,
 }
 
@@ -77,6 +80,7 @@ fn failed(why: impl Display) -> PyErr {
 
 impl Node {
     fn place<'k>(&self, key: &'k str) -> PyResult<(Namespace, &'k str)> {
+        self.0.check().map_err(failed)?;
         self.0.place(key).map_err(invalid)
     }
 
@@ -136,8 +140,9 @@ fn open(
     };
     let listen = listen.map(str::parse).transpose().map_err(invalid)?;
     let _unlocked = key.map(|key| unlock(folder, key)).transpose()?;
-    let opened = py.detach(|| BlockingMesh::open_with(folder, mesh, listen, limits));
-    Ok(Node(Arc::new(opened.map_err(failed)?)))
+    start(py, folder, || {
+        BlockingMesh::open_with(folder, mesh, listen, limits)
+    })
 }
 
 #[pyfunction]
@@ -167,8 +172,23 @@ fn join(
         ..SetupOptions::default()
     };
     let _unlocked = key.map(|key| unlock(folder, key)).transpose()?;
-    let joined = py.detach(|| BlockingMesh::join_with(folder, &ticket, &options, limits));
-    Ok(Node(Arc::new(joined.map_err(failed)?)))
+    start(py, folder, || {
+        BlockingMesh::join_with(folder, &ticket, &options, limits)
+    })
+}
+
+fn start<E: Display + Send>(
+    py: Python<'_>,
+    folder: &str,
+    start: impl FnOnce() -> Result<BlockingMesh, E> + Send,
+) -> PyResult<Node> {
+    logging::forward(py)?;
+
+    // A start panics if the system has no more threads or descriptors. Python would raise a
+    // `PanicException`, which `except Exception` does not catch.
+    let started = py.detach(|| meshwork_guest::catch_panic(|| GuestMesh::start(folder, start)));
+    let node = started.map_err(failed)?.map_err(failed)?;
+    Ok(Node(Arc::new(node)))
 }
 
 fn unlock(folder: &str, key: &[u8]) -> PyResult<UnlockedFolder> {
@@ -408,10 +428,9 @@ impl Node {
         let watch = opened
             .map_err(failed)?
             .ok_or_else(|| failed("the node has stopped"))?;
-        let (watch, node) = (Mutex::new(watch), Arc::clone(&self.0));
         Ok(Watch {
-            watch,
-            node,
+            watch: Mutex::new(Some(watch)),
+            node: Arc::clone(&self.0),
             timeout,
         })
     }
@@ -439,6 +458,9 @@ impl Watch {
     /// Waits for the next change. The iteration ends when the node stops, or when nothing has
     /// changed for the duration of the timeout.
     fn __next__(&self, py: Python<'_>) -> PyResult<Option<Option<String>>> {
+        // In a forked child, a thread of the parent may hold the lock of the watch.
+        self.node.check().map_err(failed)?;
+
         let began = Instant::now();
         loop {
             let left = self
@@ -447,6 +469,7 @@ impl Watch {
             let patience = left.map_or(LOOKS_UP, |left| left.min(LOOKS_UP));
             let next = py.detach(|| {
                 let mut watch = self.watch.lock().unwrap_or_else(PoisonError::into_inner);
+                let watch = watch.as_mut().expect("it is not dropped yet");
                 self.node
                     .try_wait(async { tokio::time::timeout(patience, watch.next()).await })
             });
@@ -464,9 +487,22 @@ impl Watch {
     }
 }
 
+impl Drop for Watch {
+    fn drop(&mut self) {
+        // In a forked child, dropping the channel could need a lock that a lost thread holds.
+        if self.node.check().is_err() {
+            let watch = self.watch.get_mut().unwrap_or_else(PoisonError::into_inner);
+            std::mem::forget(watch.take());
+        }
+    }
+}
+
 #[pymodule]
 #[pyo3(name = "meshwork")]
 fn fill(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    meshwork_guest::silence_panics();
+    logging::prepare(module)?;
+
     module.add_class::<Node>()?;
     module.add_class::<Watch>()?;
     module.add_class::<CustomValue>()?;
