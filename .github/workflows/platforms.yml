@@ -132,6 +132,12 @@ jobs:
           apt-get -qq install -y --no-install-recommends busybox-static python3
           .ci/release | tee /tmp/release.log
           if grep SKIPPED /tmp/release.log; then exit 1; fi
+      # No hosted machine has armv7. This container has the cross compilers already.
+      - name: Build against the leaf's archives for ARM, and sync under qemu
+        run: |
+          apt-get -qq install -y --no-install-recommends cmake qemu-user
+          .ci/installed target/packages LeafOnArm | tee /tmp/installed.log
+          if grep SKIPPED /tmp/installed.log; then exit 1; fi
       - uses: actions/upload-artifact@v5
         with:
           name: download-packages
