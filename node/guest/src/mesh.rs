@@ -46,12 +46,14 @@ impl GuestMesh {
     ) -> Result<T, OtherProcess> {
         self.check()?;
 
-        // A poll can start a thread of the blocking pool, which must be quiet. Between polls, the
-        // caller receives its signals.
+        // A poll can write to a broken socket, or start a thread of the blocking pool, which must be
+        // quiet. Between polls, the caller receives its signals.
         let mut work = pin!(work);
         let quiet = poll_fn(|context| {
-            let _blocked = BlockedSignals::new();
-            work.as_mut().poll(context)
+            let blocked = BlockedSignals::new();
+            let polled = work.as_mut().poll(context);
+            blocked.end_without_broken_pipe();
+            polled
         });
 
         // Handlers of `atexit` run after the thread-local state of tokio was destroyed.

@@ -149,7 +149,12 @@ methods! {
         let committed = handle.whole()?.transaction(|scope| {
             let scope = Lent::new(handle.derive(Keys::clone(scope), Role::Scope(scope.clone())));
             result = write(Arc::as_ptr(&scope), context);
-            if result == OK { Ok(()) } else { Err(LeafError::TransactionEnded) }
+            if result != OK {
+                return Err(LeafError::TransactionEnded.into());
+            }
+
+            // The function may have forked, and a child must not commit to the files of its parent.
+            Lent::borrow("leaf", Arc::as_ptr(&scope)).map(drop)
         });
         if result != OK {
             return Ok(result);

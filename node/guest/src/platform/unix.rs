@@ -46,6 +46,24 @@ impl BlockedSignals {
             Self { before }
         }
     }
+
+    /// Unblocks the signals, but first discards a `SIGPIPE` that a write has raised meanwhile.
+    ///
+    /// Apple's systems have no `sigtimedwait`, and their sockets have `SO_NOSIGPIPE` instead.
+    #[cfg(feature = "node")]
+    pub(crate) fn end_without_broken_pipe(self) {
+        #[cfg(not(target_vendor = "apple"))]
+        // SAFETY: zeros are a valid set and a valid timeout, and the calls access only these.
+        unsafe {
+            // If the host blocks the signal itself, a pending one may be its own.
+            if libc::sigismember(&self.before, libc::SIGPIPE) == 0 {
+                let mut broken_pipe = mem::zeroed();
+                libc::sigemptyset(&mut broken_pipe);
+                libc::sigaddset(&mut broken_pipe, libc::SIGPIPE);
+                libc::sigtimedwait(&broken_pipe, ptr::null_mut(), &mem::zeroed());
+            }
+        }
+    }
 }
 
 impl Drop for BlockedSignals {

@@ -11,6 +11,9 @@ impl BlockedSignals {
     pub(crate) fn new() -> Self {
         Self
     }
+
+    #[cfg(feature = "node")]
+    pub(crate) fn end_without_broken_pipe(self) {}
 }
 
 impl Drop for BlockedSignals {
