@@ -13,6 +13,9 @@ done, while other threads run.
 A node runs in the process that opened it. In a forked process (`multiprocessing` on Linux up to
 Python 3.13, gunicorn with `--preload`, Celery), calls raise MeshworkError, and `stop` does not
 affect the node. Open a node in each worker, in a folder of its own.
+
+The module prints nothing. It sends its log to the loggers below `meshwork`, such as
+`meshwork.node.driver`. For debug records, set the level of `meshwork` before you open the node.
 """
 
 from os import PathLike
