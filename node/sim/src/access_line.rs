@@ -241,10 +241,7 @@ impl Inner {
         link.used = now;
         let outlet = &mut link.outlets[end(route.from, route.to)];
         let stream = outlet.streams.entry(class).or_default();
-        let is_backlog = stream
-            .frames
-            .front()
-            .is_some_and(|(at, _)| *at + HELD_UP <= now);
+        let is_backlog = stream.is_backlog(began, now);
         let was_partial = stream.crossed > 0;
         let complete = stream.advance(bytes);
         // As on a real link, a receiver notices a backlog only by a frame that arrives in parts.
@@ -340,6 +337,18 @@ impl Inner {
 }
 
 impl StreamQueue {
+    /// Whether the sender notices a backlog when a packet that began at some time has crossed.
+    fn is_backlog(&self, began: Time, now: Time) -> bool {
+        let Some(&(queued_at, _)) = self.frames.front() else {
+            return false;
+        };
+
+        // A real receiver reports a stream only after each KiB. Its sender therefore learns nothing
+        // from a short frame on an idle stream, however long the frame takes.
+        let is_unreported = queued_at == began && self.bytes < REPORT_BYTES_MIN;
+        queued_at + HELD_UP <= now && !is_unreported
+    }
+
     /// Takes the frames that these further bytes complete.
     fn advance(&mut self, bytes: usize) -> Vec<Carried> {
         self.crossed += bytes;
@@ -377,6 +386,8 @@ pub(crate) fn time_for(bytes: u64, rate: u64) -> Duration {
 }
 
 const PACKET_BYTES: usize = 1_200;
+/// As in `node/net/src/flow/state.rs`.
+const REPORT_BYTES_MIN: usize = 1 << 10;
 /// The wait of a frame with which a backlog begins.
 const HELD_UP: Duration = ms(50);
 /// The time in which a stream continues after its link was silent.
