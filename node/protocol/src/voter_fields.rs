@@ -1,5 +1,7 @@
 //! Facts that voters publish in the member list, where earlier releases ignore them.
 
+use std::time::Duration;
+
 use meshwork_membership::{Member, NodeId, Time};
 
 use super::node::Node;
@@ -19,7 +21,7 @@ impl Node {
     /// Publishes this voter's bid for the leadership, the end of its log after a failover, and
     /// whether the group is half full.
     pub(super) fn publish_voter_fields(&mut self, now: Time) {
-        let bid = self.strong.bid(|id| self.membership.distance(id));
+        let bid = self.strong.bid(|id| self.distance_to_voter(id));
         let end = self.strong.stranded_at();
         for (field, value) in [
             (BID, bid.map(|term| term.to_string())),
@@ -30,6 +32,18 @@ impl Node {
                 self.publish_field(now, field, &value.unwrap_or_default());
             }
         }
+    }
+
+    /// Returns the round trip to a voter, for a bid.
+    ///
+    /// Two members may not probe each other for long, and then keep the late answers of a past
+    /// fault as their distance. Each would take the leadership from the other again and again. Their
+    /// connection keeps measuring, so it corrects the probes.
+    fn distance_to_voter(&self, id: NodeId) -> Option<Duration> {
+        let of_connection = self.replication.flow(id).round_trip;
+        let of_connection = Some(of_connection).filter(|it| !it.is_zero());
+        let of_probes = self.membership.distance(id);
+        of_connection.into_iter().chain(of_probes).min()
     }
 
     /// Informs the strong group of the zones and bids of the members.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use meshwork::sim::World;
+use meshwork::sim::{FaultKind, Keep, Plan, World};
 
 use super::{run, secs, start_all};
 
@@ -75,4 +75,12 @@ fn a_leader_that_died_in_its_sleep_is_replaced_without_a_request() {
         assert_ne!(leader(&world, other).await, dead);
         assert!(!sleeps(&world, other).await);
     });
+}
+
+/// After the splits of this run, two voters keep late answers to probes as their round trip.
+#[test]
+#[ignore = "long"]
+fn outdated_round_trips_do_not_move_the_leader_back_and_forth() {
+    let plan = Plan::of_seed(74_822_776, MACHINES, secs(120), &FaultKind::ALL);
+    assert_eq!(plan.run(None, Keep::Timeline).violation, None);
 }
