@@ -307,10 +307,13 @@ impl OpenedPorts {
             return;
         }
         let outside = self.udp.external_port();
-        let renewed = match self.tcp.take() {
+        // A stop of the node cancels this call. The mapping stays in `self` meanwhile, so that the
+        // node still closes it.
+        let renewed = match self.tcp.clone() {
             Some(mut tcp) if tcp.external_port() == outside => tcp.renew().await.map(|()| tcp),
             Some(_) | None => self.place.ask(InternetProtocol::Tcp, outside, names).await,
         };
+        self.tcp = None;
         match renewed {
             Ok(tcp) if tcp.external_port() == outside => self.tcp = Some(tcp),
             Ok(other) => close(other).await,

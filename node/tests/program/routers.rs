@@ -383,9 +383,12 @@ fn a_router_that_is_asked_lets_others_in() {
     share([&home, &other]);
     home.stop();
     let rules = ["netns", "exec", &router.0, "nft", "list", "ruleset"];
-    let left = Command::new("ip").args(rules).output().unwrap();
-    let left = String::from_utf8(left.stdout).unwrap();
-    assert!(!left.contains("7117"), "the port stays open: {left}");
+    // The node waits only a second for each answer, and a busy router may need longer.
+    eventually("the router closes the port", || {
+        let left = Command::new("ip").args(rules).output().unwrap();
+        let left = String::from_utf8(left.stdout).unwrap();
+        (!left.contains("7117")).then_some(())
+    });
     daemon.kill().unwrap();
     daemon.wait().unwrap();
 }
