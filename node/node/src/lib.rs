@@ -56,8 +56,8 @@ pub use driver::listeners::Listening;
 pub use driver::schemas::MeshSchema;
 pub use driver::{Ended, InviteError, RemoveError};
 pub use event_log::{
-    Appended, EventLog, LogCursor, LogEntry, LogError, LogFollower, LogPage, ParseLogCursor,
-    Projection,
+    Appended, BatchReceipt, ConsumedBatch, EventLog, LogConsumer, LogCursor, LogEntry, LogError,
+    LogFollower, LogPage, ParseBatchReceipt, ParseLogCursor, Projection,
 };
 pub use files::{FileError, FileInfo, FileProgress, FileReader, Files, NewFile};
 pub use fleet::inventory::LeafInfo;

@@ -27,12 +27,15 @@ entry is late.
 Examples:
   meshwork log append orders/7 '{\"paid\": 12}' --expires 90d
   meshwork log read orders/7
-  meshwork log read orders/7 --from CURSOR --follow --json")]
+  meshwork log read orders/7 --from CURSOR --follow --json
+  meshwork log consume readings/ --as collectors/billing --follow --json")]
 pub(crate) enum LogCommand {
     /// Append an entry to a stream, and print its id
     Append(AppendArgs),
     /// Print the entries of a stream
     Read(EntriesArgs),
+    /// Print the new entries of all streams under a prefix, and remember them in the mesh
+    Consume(super::consume::ConsumeArgs),
 }
 
 #[derive(Debug, Args)]
@@ -87,6 +90,7 @@ pub(crate) fn run(folder: &Path, command: &LogCommand) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
     match command {
         LogCommand::Append(args) => append(&door, args),
+        LogCommand::Consume(args) => super::consume::run(&door, args),
         LogCommand::Read(args) => {
             let printer = EntryPrinter {
                 door,
@@ -197,7 +201,7 @@ impl EntryPrinter<'_> {
     fn warn(&mut self, page: &EntriesPage<ListedEntry>) -> Result<(), Failure> {
         let warning = match (&page.late_unknown, page.missing) {
             (Some(reason), _) => Some(format!(
-                "late entries before the cursor may be left out, and a read without --from shows them: {reason}"
+                "late entries before the cursor may be left out, and `meshwork log consume` misses none: {reason}"
             )),
             (None, 0) => page.stale.then(|| {
                 "entries of other nodes may be missing: too few replicas can be reached".to_owned()

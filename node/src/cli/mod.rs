@@ -18,6 +18,7 @@ pub(crate) mod completions;
 pub(crate) mod confirm;
 pub(crate) mod connect;
 pub(crate) mod connection;
+mod consume;
 mod csv_rows;
 pub(crate) mod dev;
 pub(crate) mod doctor;

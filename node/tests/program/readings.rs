@@ -187,3 +187,34 @@ fn a_reading_that_a_schema_refuses_is_set_aside() {
     );
     site.shows(&words("log read readings/air/@refused"), r#"{\"c\":0}"#);
 }
+
+#[test]
+fn a_collector_continues_after_a_crash_and_gets_late_readings() {
+    let mut site = Site::founded("hub");
+    let consume = |site: &Site| {
+        let lines = does(site, "log consume readings/ --as collectors/a --json");
+        let entries = lines
+            .lines()
+            .map(|line| line.parse::<serde_json::Value>().unwrap());
+        Vec::from_iter(entries.map(|entry| entry["value"].as_u64().unwrap()))
+    };
+
+    // These readings are older than all others of their log, and arrive last.
+    let ticket = does(&site, "invite --leaf --append readings/");
+    let folder = tempfile::tempdir().unwrap();
+    site.kill();
+    let late = Leaf::open_or_join(folder.path(), ticket.trim()).unwrap();
+    (1_000..1_003).for_each(|it| late.log(LOG).append(it).unwrap());
+    drop(late);
+    site.up();
+
+    send(&site, 0..500);
+    assert_eq!(consume(&site), Vec::from_iter(0..500));
+
+    let late = Leaf::open_or_join(folder.path(), ticket.trim()).unwrap();
+    late.sync(PATIENCE).unwrap();
+    site.kill();
+    site.up();
+    assert_eq!(consume(&site), [1_000, 1_001, 1_002]);
+    assert_eq!(consume(&site), [0_u64; 0]);
+}

@@ -150,6 +150,22 @@ const FEATURES: &[Feature] = &[
         ..NOTHING
     },
     Feature {
+        name: "consumers",
+        set_up: |w| {
+            w.server.does(r#"log append events/door "confirmed""#);
+            w.server.does("log consume events/ --as collectors/a");
+        },
+        offline: |w| w.laptop.does(r#"log append events/door "late""#),
+        together: |w| {
+            w.server
+                .soon("log consume events/ --as collectors/a", |new| {
+                    assert!(!new.contains("confirmed"), "{new}");
+                    new.contains("late")
+                })
+        },
+        ..NOTHING
+    },
+    Feature {
         name: "views",
         set_up: |w| w.server.does("view create app --column title=$.title"),
         alone: |w| {

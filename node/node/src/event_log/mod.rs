@@ -8,13 +8,15 @@
 //! 3. A projection applies a function to the entries in the order of their ids (`projection`). Its
 //!    snapshots record a checksum of the entries that they contain (`snapshots`). After a late or a
 //!    deleted entry, it begins again at the last snapshot with a correct checksum.
-//! 4. In a strong namespace, the strong group orders the appends, and no entry is late.
+//! 4. A consumer reads many logs, and stores in the mesh which entries it has (`consumer`).
+//! 5. In a strong namespace, the strong group orders the appends, and no entry is late.
 //!
 //! **Invariant:** the state of a projection is the result of its function for the entries that the
 //! node has, in their order and each once, whenever the node was killed. Entries that expire stay
 //! in it.
 
 mod append;
+pub(crate) mod consumer;
 mod cursor;
 mod entry;
 mod error;
@@ -24,6 +26,7 @@ pub(crate) mod read;
 mod snapshots;
 
 pub use append::Appended;
+pub use consumer::{BatchReceipt, ConsumedBatch, LogConsumer, ParseBatchReceipt};
 pub use cursor::{LogCursor, ParseLogCursor};
 pub use entry::LogEntry;
 pub use error::LogError;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use meshwork_sync::{Cursor, EntryId, List, LostPlace};
+use meshwork_sync::{Cursor, EntryId, List, LostPlace, Prefix};
 
 use super::cursor::LogCursor;
 use super::entry::LogEntry;
@@ -12,6 +12,7 @@ use super::handle::EventLog;
 use crate::driver::Since;
 use crate::keys::Watch;
 use crate::keys::bundles::EntryReader;
+use crate::mesh::Mesh;
 
 /// Some entries of a stream, and the cursor behind them.
 #[derive(Clone, Debug)]
@@ -76,7 +77,7 @@ pub(super) struct ChangedIds {
 /// The largest number of entries in a page.
 pub const PAGE_MAX: usize = 200;
 /// The number of entries that are read concurrently.
-const READ_AT_ONCE: usize = 32;
+pub(super) const READ_AT_ONCE: usize = 32;
 
 impl EventLog {
     /// Returns up to 200 entries after a cursor, and those before it that have arrived since.
@@ -194,19 +195,10 @@ impl EventLog {
 
     /// Returns the present place in the order of changes of this node.
     pub(super) async fn present_place(&self) -> Result<Cursor, LogError> {
-        let keys = self.keys.clone();
-        // A node that lacks some partitions knows their changes only during a watch. Without one,
-        // it would wait for a valid place for good.
-        let unwatched = self.mesh.call(move |node, _| {
-            let last = node.replication().last_change();
-            let changed = node.replication().changed_since(&keys, last);
-            matches!(changed, Err(LostPlace::NotHere)).then_some(last)
-        });
-        if let Some(last) = unwatched.await.ok_or(LogError::STOPPED)? {
-            return Ok(last);
+        match self.mesh.unwatched_place(&self.keys).await? {
+            Some(last) => Ok(last),
+            None => self.mesh.watched_place(&self.keys).await,
         }
-        let now = self.mesh.changed_since(&self.keys, Since::Now).await;
-        Ok(now.and_then(Result::ok).ok_or(LogError::STOPPED)?.upto)
     }
 
     /// Returns the entries that have changed since a place. It stops early when `late_max` of them
@@ -248,6 +240,27 @@ impl EventLog {
                 return Ok(changed);
             }
         }
+    }
+}
+
+impl Mesh {
+    /// Returns the last change of this node if it misses changes under a prefix. A node that lacks
+    /// some partitions knows their changes only during a watch.
+    pub(super) async fn unwatched_place(&self, keys: &Prefix) -> Result<Option<Cursor>, LogError> {
+        let keys = keys.clone();
+        let unwatched = self.call(move |node, _| {
+            let last = node.replication().last_change();
+            let changed = node.replication().changed_since(&keys, last);
+            matches!(changed, Err(LostPlace::NotHere)).then_some(last)
+        });
+        unwatched.await.ok_or(LogError::STOPPED)
+    }
+
+    /// Waits for a place from which this node knows all changes under a prefix. A node with an
+    /// [unwatched place](Self::unwatched_place) would wait for good.
+    pub(super) async fn watched_place(&self, keys: &Prefix) -> Result<Cursor, LogError> {
+        let now = self.changed_since(keys, Since::Now).await;
+        Ok(now.and_then(Result::ok).ok_or(LogError::STOPPED)?.upto)
     }
 }
 

@@ -62,6 +62,44 @@ pub struct ListedEntry {
     pub value: Box<RawValue>,
 }
 
+/// Some entries that a consumer has not confirmed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct UnconfirmedEntries {
+    /// The entries, ordered by log and id.
+    pub entries: Vec<UnconfirmedEntry>,
+    /// The text that confirms these entries, with `POST /v1/consumers`.
+    pub receipt: String,
+    /// True if the next request may return further entries at once, even if this answer has none.
+    /// Otherwise absent.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub more: bool,
+    /// The number of partitions, of 4,096, that no reachable replica has completely. A later answer
+    /// has their entries.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub missing: usize,
+}
+
+/// An entry, with the name of its log.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct UnconfirmedEntry {
+    /// The log: `namespace/name`.
+    pub log: String,
+    /// The id, which is unique within the log.
+    pub id: String,
+    /// The time of the append in milliseconds since 1970.
+    pub at_ms: u64,
+    /// True for a reading with a time that its device could not verify. Otherwise absent.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub estimated: bool,
+    /// The value, as it was appended.
+    #[cfg_attr(test, schemars(with = "serde_json::Value"))]
+    pub value: Box<RawValue>,
+}
+
 /// A [`ListedEntry`] with the fields of release 0.2.0.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ShownEntry {

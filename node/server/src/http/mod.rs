@@ -25,6 +25,7 @@ mod claims;
 mod clients;
 mod conditions;
 mod connection_tasks;
+mod consumers;
 mod contents;
 mod dashboard;
 mod dispatch;

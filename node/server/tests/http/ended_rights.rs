@@ -457,3 +457,23 @@ async fn tickets_end_with_their_token() {
     }
     home.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_needs_the_right_to_read_its_logs() {
+    let home = Home::open().await;
+    let apps = open(&home);
+    let rights = json!({"write": ["collectors/a"], "read": ["orders/1"]});
+    let (token, _) = apps::token(&home, "collector", &rights).await;
+    let collector = User { apps: &apps, token };
+
+    for (path, status) in [
+        ("collectors/a?prefix=orders/1", 200),
+        ("collectors/a?prefix=orders/", 403),
+        ("collectors/b?prefix=orders/1", 403),
+    ] {
+        let answer = collector
+            .call(&format!("GET /v1/consumers/{path}"), "")
+            .await;
+        assert_eq!(answer.status, status, "{path}");
+    }
+}

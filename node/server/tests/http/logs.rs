@@ -104,3 +104,34 @@ async fn no_entry_of_a_strong_namespace_is_late() {
     .await;
     home.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_repeats_a_batch_until_it_is_confirmed() {
+    let home = Home::open().await;
+    for (log, value) in [("b", "1"), ("a", "2"), ("a", "3")] {
+        home.change(&format!("/v1/logs/orders/{log}"), value).await;
+    }
+
+    let path = "/v1/consumers/collectors/a?prefix=orders/&limit=2";
+    let first = home.read(path).await;
+    assert_eq!(first["entries"][0]["log"], "orders/a");
+    assert_eq!(first["entries"][1]["value"], 3);
+    assert_eq!(home.read(path).await["entries"], first["entries"]);
+
+    let receipt = json!({"receipt": first["receipt"]}).to_string();
+    home.change("/v1/consumers/collectors/a", receipt).await;
+    let second = home.read(path).await;
+    assert_eq!(second["entries"].as_array().unwrap().len(), 1);
+    assert_eq!(second["entries"][0]["value"], 1);
+
+    home.refuses(&[
+        (
+            "POST /v1/consumers/collectors/a",
+            r#"{"receipt":"?"}"#,
+            "400 bad_cursor",
+        ),
+        ("GET /v1/consumers/collectors/a", "", "400 bad_query"),
+    ])
+    .await;
+    home.close().await;
+}

@@ -247,3 +247,131 @@ fn a_node_without_all_partitions_reads_a_log() {
     });
     assert_eq!(read.unwrap(), (1, Some(LostPlace::NotHere)));
 }
+
+/// Reads and confirms batches at a machine until there are no more.
+async fn consume(world: &World, machine: usize, consumed: &mut Vec<EntryId>) {
+    let mesh = world.mesh(machine).unwrap();
+    let consumer = mesh.consumer("collectors/a", "orders/").unwrap().limit(7);
+    loop {
+        let batch = consumer.read().await.unwrap();
+        assert!(batch.entries.len() <= 7);
+        consumed.extend(batch.entries.iter().map(|(_, entry)| entry.id));
+
+        let receipt = batch.receipt.to_string().parse().unwrap();
+        consumer.confirm(&receipt).await.unwrap();
+        if !batch.more {
+            return;
+        }
+    }
+}
+
+#[test]
+fn a_consumer_gets_each_late_entry_once_across_crashes_and_members() {
+    simulate(9, None, |mut writers| async move {
+        let mut consumed = Vec::new();
+        for round in 0..3 {
+            writers.append_apart(20).await;
+            consume(&writers.world, 1, &mut consumed).await;
+            writers.heal().await;
+
+            // The late entries have arrived, and the first batch of them is lost with the crash.
+            let mesh = writers.world.mesh(1).unwrap();
+            let consumer = mesh.consumer("collectors/a", "orders/").unwrap();
+            assert!(!consumer.read().await.unwrap().entries.is_empty());
+            if round > 0 {
+                writers.restart(1).await;
+            }
+            consume(&writers.world, (round + 1) % 3, &mut consumed).await;
+        }
+
+        assert!(!consumed.is_sorted(), "some entries were late");
+        consumed.sort();
+        assert!(consumed.iter().eq(writers.oracle.keys()));
+    });
+}
+
+#[test]
+fn a_consumer_misses_nothing_at_members_without_all_partitions() {
+    let ran = Simulation::new(Setup::lan(10, 5)).run(|world| async move {
+        (0..world.machines()).for_each(|machine| world.start(machine));
+        world.sleep(secs(20)).await;
+        let append = async |number: usize| {
+            let mesh = world.mesh(number % 5).unwrap();
+            let log = mesh.log(&format!("orders/{}", number % 3)).unwrap();
+            log.append(number).await.unwrap().id
+        };
+
+        let (mut appended, mut consumed) = (Vec::new(), Vec::new());
+        for number in 0..40 {
+            appended.push(append(number).await);
+            if number % 10 == 9 {
+                world.sleep(secs(1)).await;
+                consume(&world, number / 10, &mut consumed).await;
+            }
+        }
+
+        // The position lies under the prefix, so that its own writes wake the consumer.
+        let mesh = world.mesh(4).unwrap();
+        let mut waiting = mesh.consumer("orders/position", "orders/").unwrap();
+        let mut awaited = Vec::new();
+        let wait = async {
+            while awaited.len() < 70 {
+                let batch = waiting.next().await.unwrap();
+                awaited.extend(batch.entries.iter().map(|(_, entry)| entry.id));
+                waiting.confirm(&batch.receipt).await.unwrap();
+            }
+        };
+        let mut all = appended.clone();
+        let write = async {
+            for number in 40..70 {
+                all.push(append(number).await);
+                world
+                    .sleep(Duration::from_millis(number as u64 % 4 * 300))
+                    .await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = futures::future::join(wait, write) => {}
+            () = world.sleep(secs(120)) => panic!("the consumer waits for good"),
+        }
+
+        for (mut written, mut read) in [(appended, consumed), (all, awaited)] {
+            written.sort();
+            read.sort();
+            assert_eq!(written, read);
+        }
+    });
+    ran.unwrap();
+}
+
+#[test]
+fn the_marks_of_a_consumer_expire_after_their_last_entry() {
+    simulate(11, None, |mut writers| async move {
+        let mut consumed = Vec::new();
+        for lifetime_s in [9_000, 60] {
+            writers.expires = Expires::After(Lifetime::new(secs(lifetime_s)).unwrap());
+            writers.append(1).await;
+            writers.world.sleep(secs(1)).await;
+            consume(&writers.world, 0, &mut consumed).await;
+        }
+
+        let mesh = writers.world.mesh(0).unwrap();
+        let deadline = async |key: &Key| {
+            let found = mesh.read(key, Default::default(), Options::default()).await;
+            found.unwrap().object.expires_ms().unwrap()
+        };
+        let mut names =
+            meshwork_node::Names::new(mesh.clone(), "collectors", "a/done-", Options::default());
+        let marks = names.next().await.unwrap().unwrap();
+        assert_eq!(
+            names.next().await,
+            Ok(None),
+            "both entries are in one period"
+        );
+        assert_eq!(
+            deadline(&marks).await,
+            deadline(&key(consumed[0])).await + 3_600_000
+        );
+    });
+}

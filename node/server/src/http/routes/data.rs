@@ -4,8 +4,8 @@ use meshwork_sync::Right::{Admin, Read, Write};
 
 use super::super::needs::RouteRight::{AnyToken, Everywhere, Key, Machine, Namespace, Prefix};
 use super::super::{
-    batch, documents, file_list, files, keeping, keys, logs, many, names, namespaces, receipts,
-    topics, versions, watch,
+    batch, consumers, documents, file_list, files, keeping, keys, logs, many, names, namespaces,
+    receipts, topics, versions, watch,
 };
 #[cfg(test)]
 use super::super::{changes::Asked, patch::DocumentPatch, request::KeyQuery};
@@ -25,7 +25,7 @@ use crate::answers::keys::{
     Acknowledged, ChangeOutcomes, FoundKeys, KeyAnswer, NamesPage, OperationAnswers,
 };
 #[cfg(test)]
-use crate::answers::logs::{AppendedEntry, EntriesPage, ListedEntry};
+use crate::answers::logs::{AppendedEntry, EntriesPage, ListedEntry, UnconfirmedEntries};
 #[cfg(test)]
 use crate::answers::members::{CopyStatus, DeliveryStatus};
 #[cfg(test)]
@@ -121,6 +121,22 @@ routes! {
     GET "/v1/logs/{namespace}/{name}" => logs::read, Keys, Key(Read), About::default()
         .query::<logs::EntriesQuery>().session()
         .answer::<EntriesPage<ListedEntry>>("One page of entries.").fails(&[504]);
+
+    /// Read the entries that a consumer has not confirmed
+    ///
+    /// The key names the consumer, whose position is stored under it. The request needs the rights
+    /// to write this key and to read the `prefix`. Each request returns the same entries until they
+    /// are confirmed. To wait for further entries, watch the prefix.
+    GET "/v1/consumers/{namespace}/{name}" => consumers::read, Keys, Key(Write), About::default()
+        .query::<consumers::ConsumerQuery>()
+        .answer::<UnconfirmedEntries>("One batch of entries.").fails(&[409, 504, 507]);
+
+    /// Confirm a batch of a consumer
+    ///
+    /// Any member accepts the receipt, at any time and more than once.
+    POST "/v1/consumers/{namespace}/{name}" => consumers::confirm, Keys, Key(Write), About::default()
+        .query::<consumers::ConfirmationQuery>().body::<consumers::Confirmation>()
+        .answer::<Done>("The entries are confirmed.").fails(&[504, 507]);
 
     /// Read a file
     ///

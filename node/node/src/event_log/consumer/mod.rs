@@ -1,0 +1,299 @@
+//! Consumers: readers of many logs whose position is stored in the mesh.
+//!
+//! 1. The position consists of a mark for each confirmed entry (`marks`). A greatest id would miss
+//!    late entries, and a place in the changes of a member ends with its crash.
+//! 2. A member finds unconfirmed entries among its changes. If it does not know these, it scans the
+//!    ids of all entries (`search`). Its place in this search only saves work (`receipt`).
+//!
+//! **Invariant:** a stored place has passed only entries that were confirmed or deleted.
+
+mod marks;
+mod receipt;
+mod search;
+
+use std::collections::BTreeMap;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use meshwork_crdt::{Object, Op};
+use meshwork_sync::{Expires, InvalidKey, Key, KeyChange, Prefix, ReadError, Work, WorkFunction};
+
+use self::marks::{MarkHash, NewMarks, mark_hash};
+use self::receipt::SearchPlace;
+pub use self::receipt::{BatchReceipt, ParseBatchReceipt};
+use self::search::{EntryKey, SearchStep};
+use super::read::{PAGE_MAX, READ_AT_ONCE};
+use super::{LogEntry, LogError};
+use crate::keys::Watch;
+use crate::keys::bundles::EntryReader;
+use crate::mesh::{Mesh, Options, RequestError};
+
+/// A reader of all logs under a prefix, whose position is stored in the mesh.
+///
+/// A consumer gets each entry, also a late one, until it confirms the entry. It continues at any
+/// member, and after a crash of its program or of the members.
+///
+/// ```
+/// # use meshwork_node as meshwork;
+/// # tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap().block_on(async {
+/// # let folder = tempfile::tempdir()?;
+/// # let mesh = meshwork::Mesh::builder(folder.path()).or_found("home").listen_on("127.0.0.1:0").start().await?;
+/// mesh.log("readings/till-7/air")?.append(21.5).await?;
+///
+/// let mut consumer = mesh.consumer("collectors/billing", "readings/")?;
+/// let batch = consumer.next().await?;
+/// for (log, entry) in &batch.entries {
+///     println!("{log}: {}", entry.json());
+/// }
+/// consumer.confirm(&batch.receipt).await?;
+///
+/// assert!(consumer.read().await?.entries.is_empty());
+/// # mesh.stop().await;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # }).unwrap();
+/// ```
+#[derive(Debug)]
+pub struct LogConsumer {
+    mesh: Mesh,
+    /// The keys of the position begin with this name and a slash.
+    name: Key,
+    logs: Prefix,
+    options: Options,
+    limit: usize,
+    /// Wakes [`next`](Self::next), and makes other members report their changes of the logs.
+    watch: Option<Watch>,
+}
+
+/// Some entries that a [`LogConsumer`] has not confirmed.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ConsumedBatch {
+    /// The entries with the names of their logs, ordered by log and id.
+    pub entries: Vec<(Key, LogEntry)>,
+    /// The receipt that confirms these entries.
+    pub receipt: BatchReceipt,
+    /// Whether the next read may return further entries at once.
+    pub more: bool,
+    /// The number of partitions, of 4,096, that no reachable member has completely. A later read
+    /// returns their entries.
+    pub missing: usize,
+}
+
+/// The steps after which a read without entries returns, so that a long scan shows progress.
+const STEPS_MAX: usize = 32;
+/// The length of the longest name below that of a consumer.
+const OWN_NAME_BYTES: usize = 29;
+
+impl Mesh {
+    /// Returns the consumer with a name, such as `"collectors/billing"`, for the logs under a
+    /// prefix, such as `"readings/"`. This sends no request.
+    ///
+    /// The position is stored in ordinary keys under the name. A new consumer begins with the oldest
+    /// entries.
+    ///
+    /// # Errors
+    /// [`InvalidKey`] if the name is no key or is too long, or if the prefix is invalid.
+    pub fn consumer(&self, name: &str, logs: &str) -> Result<LogConsumer, InvalidKey> {
+        log_consumer(self.clone(), Key::parse(name)?, Prefix::parse(logs)?)
+    }
+}
+
+/// Like [`Mesh::consumer`], for parsed names.
+///
+/// # Errors
+/// [`InvalidKey`] if the name is too long.
+pub fn log_consumer(mesh: Mesh, name: Key, logs: Prefix) -> Result<LogConsumer, InvalidKey> {
+    let consumer = LogConsumer {
+        mesh,
+        name,
+        logs,
+        options: Options::default(),
+        limit: PAGE_MAX,
+        watch: None,
+    };
+
+    consumer.own_key(&"0".repeat(OWN_NAME_BYTES))?;
+    Ok(consumer)
+}
+
+impl LogConsumer {
+    /// Returns the same consumer with another consistency level and timeout.
+    #[must_use]
+    pub const fn with(mut self, options: Options) -> Self {
+        self.options = options;
+        self
+    }
+
+    /// Returns the same consumer with smaller batches, of 1 to 200 entries.
+    #[must_use]
+    pub fn limit(mut self, entries: usize) -> Self {
+        self.limit = entries.clamp(1, PAGE_MAX);
+        self
+    }
+
+    /// Returns the next unconfirmed entries without waiting for new ones. Until they are confirmed,
+    /// each read returns them again.
+    ///
+    /// During a long scan, a batch may have no entries, and report [`more`](ConsumedBatch::more).
+    ///
+    /// # Errors
+    /// [`LogError::Read`] if too few replicas are reachable for the consistency level, and for a
+    /// strong namespace, whose logs have no late entries. [`LogError::Write`] if the position cannot
+    /// be stored.
+    pub async fn read(&self) -> Result<ConsumedBatch, LogError> {
+        self.refuse_strong().await?;
+        let step = self.search_on().await?;
+
+        let mut receipt = BatchReceipt::default();
+        if step.has_advanced {
+            receipt.place = Some((self.place_id(), step.place));
+        }
+
+        let entries = self.entries(step.unconfirmed).await?;
+        for (key, entry) in &entries {
+            let marks = receipt.marks.entry(key.group());
+            marks.or_insert_with(NewMarks::new).add(entry);
+        }
+
+        // The caller has nothing to confirm, but the next read must not repeat this search.
+        if entries.is_empty() {
+            self.confirm(&std::mem::take(&mut receipt)).await?;
+        }
+
+        let entries = entries.into_iter().map(|(key, entry)| (key.log, entry));
+        Ok(ConsumedBatch {
+            entries: entries.collect(),
+            receipt,
+            more: step.more,
+            missing: step.missing,
+        })
+    }
+
+    /// Waits for a batch that has entries. Dropping the future loses no entry.
+    ///
+    /// # Errors
+    /// As [`read`](Self::read). Unless the node has stopped, the call can be repeated.
+    pub async fn next(&mut self) -> Result<ConsumedBatch, LogError> {
+        if self.watch.is_none() {
+            self.watch = self.mesh.watch(self.logs.clone()).await;
+        }
+
+        loop {
+            self.watch.as_mut().ok_or(LogError::STOPPED)?.skip_queued();
+            let batch = self.read().await?;
+            if !batch.entries.is_empty() {
+                return Ok(batch);
+            }
+
+            if !batch.more {
+                let watch = self.watch.as_mut().ok_or(LogError::STOPPED)?;
+                watch.next().await.ok_or(LogError::STOPPED)?;
+            }
+        }
+    }
+
+    /// Records that the program has processed a batch, so that no read returns its entries again.
+    ///
+    /// # Errors
+    /// [`LogError::Write`]. The call can be repeated.
+    pub async fn confirm(&self, receipt: &BatchReceipt) -> Result<(), LogError> {
+        let writes = stream::iter(receipt.marks.clone()).map(|(group, marks)| {
+            let work = WorkFunction::new(move |draft| marks.write(draft));
+            self.write_own(group.name(), work.into())
+        });
+        writes.buffered(PAGE_MAX).try_collect::<()>().await?;
+
+        // The place follows the marks. Otherwise a failed confirmation would hide its entries until
+        // the next scan.
+        if let Some((id, place)) = &receipt.place {
+            let put = Op::Put(place.encode());
+            self.write_own(place_name(*id), put.into()).await?;
+        }
+        Ok(())
+    }
+
+    async fn refuse_strong(&self) -> Result<(), LogError> {
+        for namespace in [self.logs.namespace.as_str(), self.name.namespace()] {
+            let policy = self.mesh.policy(namespace).await;
+            if policy.ok_or(LogError::STOPPED)?.is_strong() {
+                let namespace = namespace.to_owned();
+                return Err(LogError::Read(ReadError::Strong { namespace }.into()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Searches from the stored place of this member until a step finds entries.
+    async fn search_on(&self) -> Result<SearchStep, LogError> {
+        let stored = self.read_own(&place_name(self.place_id())).await?;
+        let stored = stored.as_register().and_then(|register| register.latest());
+        let place = stored.map(|bytes| SearchPlace::decode(bytes));
+
+        let mut step = self.search(place.unwrap_or_default(), self.limit).await?;
+        for _ in 1..STEPS_MAX {
+            if !step.more || !step.unconfirmed.is_empty() {
+                break;
+            }
+
+            let next = self.search(step.place, self.limit).await?;
+            step = SearchStep {
+                has_advanced: step.has_advanced || next.has_advanced,
+                missing: step.missing.max(next.missing),
+                ..next
+            };
+        }
+        Ok(step)
+    }
+
+    /// Reads entries, without those that were deleted.
+    async fn entries(&self, keys: Vec<EntryKey>) -> Result<Vec<(EntryKey, LogEntry)>, LogError> {
+        let sorted = BTreeMap::from_iter(keys.into_iter().map(|it| ((it.log.clone(), it.id), it)));
+        let reader = &EntryReader::new(&self.mesh, self.options);
+        let reads = stream::iter(sorted.into_values()).map(|key| async move {
+            let found = reader.read(&key.key, usize::MAX).await?;
+            let entry = LogEntry::of(key.id, &found.object);
+            Ok::<_, LogError>(entry.map(|entry| (key, entry)))
+        });
+
+        let at_once = self.mesh.reads_at_once(READ_AT_ONCE).await;
+        let entries: Vec<_> = reads.buffered(at_once).try_collect().await?;
+        Ok(entries.into_iter().flatten().collect())
+    }
+
+    /// Each member has its own order of changes, so it has its own place for each prefix.
+    fn place_id(&self) -> MarkHash {
+        let member = self.mesh.id();
+        let namespace = self.logs.namespace.as_bytes();
+        mark_hash(&[member.as_bytes(), namespace, &self.logs.name])
+    }
+
+    fn own_key(&self, name: &str) -> Result<Key, InvalidKey> {
+        let name = [self.name.name(), b"/", name.as_bytes()].concat();
+        Key::new(self.name.namespace(), &name)
+    }
+
+    async fn read_own(&self, name: &str) -> Result<Object, LogError> {
+        let key = self.own_key(name)?;
+        let reader = EntryReader::new(&self.mesh, self.options);
+        Ok(reader.read(&key, usize::MAX).await?.object)
+    }
+
+    /// The lifetime of the namespace does not apply, because a mark must outlive its entry.
+    async fn write_own(&self, name: String, work: Work) -> Result<(), LogError> {
+        let change = KeyChange {
+            key: self.own_key(&name)?,
+            work,
+            expires: Expires::Never,
+            level: self.options.level,
+            timeout: self.options.timeout,
+        };
+
+        let written = self.mesh.write_in_session(change).await;
+        let written = written.ok_or(LogError::Write(RequestError::Stopped))?;
+        written.map_err(|error| LogError::Write(error.into()))?;
+        Ok(())
+    }
+}
+
+fn place_name(id: MarkHash) -> String {
+    format!("place-{:016x}", u64::from_be_bytes(id))
+}

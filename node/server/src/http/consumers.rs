@@ -1,0 +1,109 @@
+//! `/v1/consumers`: readers of logs whose position is stored in the mesh.
+
+use axum::Extension;
+use meshwork_node::internals::access::{Access, check_node};
+use meshwork_node::internals::event_log::{PAGE_MAX, log_consumer};
+use meshwork_node::{BatchReceipt, LogConsumer, Mesh, Options};
+use meshwork_sync::{Grant, Key, Prefix, Right};
+use serde::Deserialize;
+
+use super::request::options;
+use super::watch::parse;
+use super::{Door, DoorFailure, Json, JsonResult, KeyPath, Parameters, Parsed};
+use crate::answers::Done;
+use crate::answers::logs::{UnconfirmedEntries, UnconfirmedEntry};
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct ConsumerQuery {
+    /// `namespace/` and the first characters of the names of the logs.
+    prefix: String,
+    /// The largest number of entries.
+    #[cfg_attr(test, schemars(range(min = 1, max = PAGE_MAX), extend("default" = PAGE_MAX)))]
+    limit: Option<usize>,
+    level: Option<String>,
+    timeout_ms: Option<u64>,
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct ConfirmationQuery {
+    level: Option<String>,
+    timeout_ms: Option<u64>,
+}
+
+/// The entries that a consumer has processed.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct Confirmation {
+    /// The `receipt` of the answer that had the entries.
+    receipt: String,
+}
+
+pub(super) async fn read(
+    door: Door,
+    Extension(access): Extension<Access>,
+    KeyPath(name): KeyPath,
+    Parameters(asked): Parameters<ConsumerQuery>,
+) -> JsonResult<UnconfirmedEntries> {
+    // The route has only checked the right to write the position.
+    let logs = parse(&asked.prefix)?;
+    let need = Grant {
+        right: Right::Read,
+        within: Some(logs.clone()),
+    };
+    access.check(&Some(need.clone()))?;
+    check_node(&door.mesh, &need).await?;
+
+    if asked.limit == Some(0) {
+        return Err(DoorFailure::bad("bad_query", "limit must be at least 1"));
+    }
+    let options = options(asked.level.as_deref(), asked.timeout_ms)?;
+    let consumer = consumer(&door.mesh, name, logs, options)?;
+    let consumer = consumer.limit(asked.limit.unwrap_or(PAGE_MAX));
+    let batch = consumer.read().await?;
+
+    let entries = batch.entries.into_iter();
+    let entries = entries.map(|(log, entry)| UnconfirmedEntry {
+        log: log.to_string(),
+        id: entry.id.to_string(),
+        at_ms: entry.id.at_ms(),
+        estimated: entry.estimated,
+        value: entry.json,
+    });
+    Ok(Json(UnconfirmedEntries {
+        entries: entries.collect(),
+        receipt: batch.receipt.to_string(),
+        more: batch.more,
+        missing: batch.missing,
+    }))
+}
+
+pub(super) async fn confirm(
+    door: Door,
+    KeyPath(name): KeyPath,
+    Parameters(asked): Parameters<ConfirmationQuery>,
+    Parsed(Confirmation { receipt }): Parsed<Confirmation>,
+) -> JsonResult<Done> {
+    let receipt = receipt.parse::<BatchReceipt>();
+    let receipt = receipt.map_err(|error| DoorFailure::bad("bad_cursor", error))?;
+    let options = options(asked.level.as_deref(), asked.timeout_ms)?;
+
+    // A confirmation reads no log, so any prefix will do.
+    let unread = Prefix::from(&name);
+    let consumer = consumer(&door.mesh, name, unread, options)?;
+    consumer.confirm(&receipt).await?;
+    Ok(Json(Done::default()))
+}
+
+fn consumer(
+    mesh: &Mesh,
+    name: Key,
+    logs: Prefix,
+    options: Options,
+) -> Result<LogConsumer, DoorFailure> {
+    Ok(log_consumer(mesh.clone(), name, logs)?.with(options))
+}
