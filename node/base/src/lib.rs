@@ -12,6 +12,7 @@ pub mod locked;
 pub mod platform;
 pub mod retry;
 pub mod splitmix;
+mod tasks;
 pub mod text;
 pub mod wall_clock;
 pub mod wall_timer;

@@ -14,10 +14,11 @@ use libp2p::swarm::{ConnectionId, SwarmEvent};
 use libp2p::{PeerId, Stream, Swarm};
 use meshwork_base::address::Address;
 use meshwork_base::admission::MeshId;
+use meshwork_base::internals::tasks::JoinSet;
 use meshwork_base::wall_clock::now_s;
 use meshwork_membership::NodeId;
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::address::{node_id, socket_address};

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meshwork_base::address::Address;
 use meshwork_base::admission::{ChainLinks, Credential, InviteRecord, RejectCredential};
+use meshwork_base::internals::tasks::spawn;
 use meshwork_base::locked::Locked;
 use meshwork_membership::{NodeId, Spared};
 use meshwork_protocol::node_clock::NodeClock;
@@ -121,7 +122,7 @@ impl Net {
         let (sender, events) = event::queue(limits.events_max, limits.events_bytes_max);
         let shared = Arc::new(NetShared::new(limits, config.credential.clone(), sender));
         let driver = driver::NetDriver::bind(config, Arc::clone(&shared))?;
-        let driver = Arc::new(Locked::new(Some(tokio::spawn(driver.run()))));
+        let driver = Arc::new(Locked::new(Some(spawn(driver.run()))));
         Ok((Self { shared, driver }, events))
     }
 

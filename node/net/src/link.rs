@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use libp2p::Stream;
 use libp2p::swarm::ConnectionId;
 use meshwork_base::admission::ChainLinks;
+use meshwork_base::internals::tasks::JoinSet;
 use meshwork_membership::NodeId;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 

@@ -15,6 +15,7 @@ use crab_nat::{
 };
 use meshwork_base::address::is_local;
 use meshwork_base::admission::Keypair;
+use meshwork_base::internals::tasks::spawn;
 use meshwork_base::platform::{blocking, default_gateway};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -112,7 +113,7 @@ impl NetDriver {
                 };
                 self.router = Some(RouterTask {
                     ports: sender,
-                    task: tokio::spawn(keeper.run(asked)),
+                    task: spawn(keeper.run(asked)),
                 });
             }
             None => {}

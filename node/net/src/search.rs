@@ -12,8 +12,8 @@ use libp2p::swarm::dial_opts::DialOpts;
 use libp2p::swarm::{ConnectionId, DialError, SwarmEvent};
 use libp2p::{Multiaddr, Swarm};
 use meshwork_base::admission::{RefuseTicket, Ticket};
+use meshwork_base::internals::tasks::JoinSet;
 use meshwork_membership::NodeId;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::address::{node_id, peer_id, ways_elsewhere};

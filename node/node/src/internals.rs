@@ -56,7 +56,9 @@ pub mod driver {
     pub use crate::driver::limits::shares::{PoolPermit, RefusePermit, SharedPool, SharedRate};
     pub use crate::driver::limits::{HOLDS_MAX, Limits, WorkFailed};
     pub use crate::driver::listeners::Listener;
+    pub use crate::driver::node_span::{NodeSpan, SPAN_TARGET};
     pub use crate::driver::removing::Removal;
+    pub use crate::driver::request_spans::RequestTrace;
     pub use crate::driver::unsettled::UnsettledReferences;
     pub use crate::driver::{Running, reply};
 }
@@ -128,7 +130,7 @@ pub mod mesh {
         ClaimsStatus, NodeStalls, OtherMembers, UndeliveredKeys, claims_status, client_limits,
         compare_with_servers, copies_least, data_files, derive_key, export_span, exports_spans,
         file_contents, has_ended_lifetime, has_writes, is_encrypted, member_names, mirror_for,
-        node_stalls, other_members, responds, set_user, store_failure, undelivered_keys,
+        node_span, node_stalls, other_members, responds, set_user, store_failure, undelivered_keys,
         unsafe_contents, unused_name, user_of, wake_link,
     };
     pub use crate::mesh::{Departure, depart, placed, recall_documents};

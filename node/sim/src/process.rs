@@ -75,6 +75,7 @@ impl Inner {
             limits: Limits::default(),
             extensions: Extensions::default(),
             spans: None,
+            span: Default::default(),
             background: BackgroundWork::default(),
             stop: CancellationToken::new(),
             ended: report,
@@ -97,13 +98,17 @@ impl Inner {
             writes: BTreeMap::new(),
             reads: BTreeMap::new(),
         });
+        self.note_start(machine);
+        self.drain(machine);
+    }
+
+    fn note_start(&mut self, machine: usize) {
         match self.machines[machine].protocol {
             protocol if protocol == Terms::NEWEST.version => {
                 self.note(format_args!("n{machine} starts"));
             }
             protocol => self.note(format_args!("n{machine} starts with protocol {protocol}")),
         }
-        self.drain(machine);
     }
 
     fn node_setup(&mut self, machine: usize) -> NodeSetup {

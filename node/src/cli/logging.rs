@@ -2,6 +2,7 @@
 
 use std::io::{self, IsTerminal};
 
+use meshwork_node::internals::driver::SPAN_TARGET;
 use tracing_subscriber::EnvFilter;
 
 use super::exit::{Exit, Failure};
@@ -23,7 +24,10 @@ pub(crate) enum LogForm {
 /// The formatter escapes the values of fields, so that names and keys from other members cannot
 /// forge lines.
 pub(crate) fn start(filter: &str, form: LogForm) -> Result<(), Failure> {
-    let filter = EnvFilter::try_new(with_layers(filter)).map_err(|error| {
+    // The program has one node, so its span would only lengthen each line. A later directive of
+    // the user replaces this one.
+    let filter = format!("{SPAN_TARGET}=off,{}", with_layers(filter));
+    let filter = EnvFilter::try_new(filter).map_err(|error| {
         Failure::from_error(Exit::Usage, &error)
             .hint("a filter looks like `info` or `warn,meshwork=debug`")
     })?;

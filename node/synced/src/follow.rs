@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::OptionFuture;
 use futures::{FutureExt, StreamExt, stream};
+use meshwork_base::internals::tasks::spawn_blocking;
 use meshwork_folder::{Content, FileVersion, FolderAge, FolderPath};
 use meshwork_node::internals::files::{FileEntry, is_file_cut_off};
 use meshwork_node::internals::mesh::mirror_for;
@@ -14,7 +15,6 @@ use meshwork_node::{
 };
 use meshwork_sync::{KeepNamespace, Key, Level, Prefix, ReadError};
 use tokio::sync::Notify;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::open::{OpenFolder, id_of_dot};

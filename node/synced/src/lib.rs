@@ -74,11 +74,13 @@ use control::SyncMarker;
 use futures::future::join_all;
 use list::{FolderList, ListedFolder};
 use managed::ManagedFolder;
+use meshwork_base::internals::tasks::JoinSet;
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::blocking;
 use meshwork_base::platform::real_path;
 use meshwork_folder::{FileForm, FolderPath};
 use meshwork_node::internals::files::FileRewind;
+use meshwork_node::internals::mesh::node_span;
 use meshwork_node::internals::mesh::{compare_with_servers, data_files, file_contents};
 use meshwork_node::{Mesh, RequestError};
 use meshwork_store::encryption::DataFiles;
@@ -88,7 +90,6 @@ pub use problem::FolderFailure;
 use requests::FolderRequest;
 pub use status::{DeletedFiles, FileProblem, FolderStatus, SyncState};
 use tokio::sync::{Mutex, Notify, OnceCell};
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 pub use trash::{FolderTrash, TrashedFile};
 
@@ -148,7 +149,7 @@ pub async fn sync_all(mesh: Mesh, stop: CancellationToken) {
         for folder in known {
             if !running.iter().any(|known| Arc::ptr_eq(known, &folder)) {
                 running.push(Arc::clone(&folder));
-                tasks.spawn(folder.run(mesh.clone(), stop.clone()));
+                node_span(&mesh).in_scope(|| tasks.spawn(folder.run(mesh.clone(), stop.clone())));
             }
         }
         tokio::select! {

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meshwork_base::internals::tasks::spawn_blocking;
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::available_space;
 use meshwork_node::Mesh;
 use meshwork_sync::Prefix;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 

@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use meshwork_base::internals::tasks::spawn_blocking;
 use meshwork_folder::FolderPath;
 use meshwork_node::internals::files::is_file_cut_off;
 use meshwork_store::content::ContentId;
 use tokio::sync::broadcast::error::RecvError;
-use tokio::task::spawn_blocking;
 
 use super::content::id_of;
 use super::open::OpenFolder;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::OptionFuture;
+use meshwork_base::internals::tasks::{JoinSet, spawn};
 use meshwork_base::platform::{OpenWriters, disk_time};
 use meshwork_crdt::ReplicaId;
 use meshwork_folder::{FolderAge, FolderPath, FolderPlan, FolderRecord, Step};
@@ -13,7 +14,7 @@ use meshwork_node::internals::admin::follow_erasures;
 use meshwork_store::file_value::INLINE_BYTES_MAX;
 use notify::RecommendedWatcher;
 use tokio::sync::watch;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
 use super::batch::{EndedBatch, EndedStep, run_batch};
@@ -148,7 +149,7 @@ impl FolderRunner {
         let mut damaged = contents.map(|it| it.store().follow_damaged());
         self.checks.note_members(&self.folder).await;
         let mut erasures = follow_erasures(&self.folder.mesh);
-        let supplier = tokio::spawn(repair::supply_neighbours(Arc::clone(&self.folder)));
+        let supplier = spawn(repair::supply_neighbours(Arc::clone(&self.folder)));
         let failure = loop {
             if let Err(failure) = self.turn().await {
                 break failure;
@@ -611,5 +612,5 @@ impl FolderRunner {
 /// Begins to follow the files in the mesh.
 fn follow(folder: &Arc<OpenFolder>, requests: &FolderRequests) -> JoinHandle<()> {
     let follower = MeshFollower::new(Arc::clone(folder), Arc::clone(&requests.news));
-    tokio::spawn(follower.run())
+    spawn(follower.run())
 }

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use meshwork_base::internals::tasks::JoinSet;
 use meshwork_folder::{AgreedFile, FileForm, FolderPath, FolderRecords};
 use meshwork_membership::NodeId;
 use meshwork_node::internals::mesh::{OtherMembers, other_members, wake_link};
 use meshwork_node::internals::transfer::KeepWish;
 use meshwork_store::content::ContentId;
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::content::{id_of, is_short};

@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::io;
 
-use tokio::task::spawn_blocking;
+use crate::tasks::spawn_blocking;
 
 /// Runs work that waits for the disk. A panic becomes an error.
 pub async fn blocking<T: Send + 'static>(

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, stream};
+use meshwork_base::internals::tasks::spawn;
 use meshwork_base::locked::Locked;
 use meshwork_store::content::{ContentId, PinnedContent};
 
@@ -61,7 +62,7 @@ pub(crate) async fn expect_contents(mesh: &Mesh, wanted: Vec<ContentId>) -> Vec<
     }
     note_step(mesh);
     if was_idle && !missing.is_empty() {
-        tokio::spawn(async move {
+        spawn(async move {
             let (steps, mut seen) = (|| Some(expected.0.lock().1), None);
             while seen != steps() {
                 seen = steps();

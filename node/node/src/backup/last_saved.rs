@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use meshwork_base::internals::tasks::spawn_blocking;
 use meshwork_base::platform::{create_private_folder, write_atomically};
 use meshwork_membership::Meta;
 
@@ -64,7 +65,7 @@ impl LastSaved {
                 })
             };
             // Without the file, a restarted node reports an earlier backup.
-            drop(tokio::task::spawn_blocking(write).await);
+            drop(spawn_blocking(write).await);
         }
         Some(())
     }

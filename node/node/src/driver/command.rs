@@ -21,7 +21,7 @@ use tokio::sync::{oneshot, watch};
 use super::{Follower, InviteError, Removal, WantedInvite, reply};
 use crate::driver::changes::Changes;
 use crate::driver::listeners::Listener;
-use crate::spans::SpanContext;
+use crate::driver::request_spans::RequestTrace;
 
 /// The version of a key on each node that has answered, and on this node.
 pub(crate) type CopyVersions = BTreeMap<NodeId, CausalContext>;
@@ -32,7 +32,7 @@ pub enum Command {
     /// Run a function on the node.
     Call(NodeCall),
     /// Send a request to the replicas or the strong group. Its span belongs to the given trace.
-    Request(Box<NodeRequest>, Option<SpanContext>),
+    Request(Box<NodeRequest>, RequestTrace),
     /// Close a session, because its last handle was dropped.
     CloseSession(SessionId),
     Watch {

@@ -21,7 +21,7 @@ use super::command::CopyVersions;
 use super::followers::Followers;
 use super::leaving::Leaving;
 use super::removing::Removing;
-use super::request_spans::{RequestSpans, TracedRequest};
+use super::request_spans::{RequestSpans, RequestTrace, TracedRequest};
 use super::schemas::SchemaFeed;
 use super::{Command, DriverCommand, NodeRequest, OpenedSession, Running, reply};
 use crate::driver::changes::{self, Watcher};
@@ -87,11 +87,13 @@ impl Dispatcher {
         node.look_at_clock(clock);
         match command {
             Command::Call(call) => call.run(node, clock),
-            Command::Request(request, context) => {
+            Command::Request(request, RequestTrace { context, span }) => {
                 let traced = context.map(|context| (context, TracedRequest::of(&request)));
-                let id = self.request(node, clock, *request);
-                self.last_request = id.unwrap_or(self.last_request);
-                if let Some((id, (context, traced))) = id.zip(traced) {
+                let id = span.in_scope(|| self.request(node, clock, *request))?;
+
+                self.last_request = id;
+                self.spans.hold(id, span);
+                if let Some((context, traced)) = traced {
                     self.spans.begin(id, context, traced);
                 }
             }

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use meshwork_base::internals::tasks::spawn_blocking;
 use meshwork_base::locked::Locked;
 use meshwork_protocol::Node;
 use meshwork_store::DataDir;
@@ -85,7 +86,7 @@ impl FolderMarker {
                 tracing::warn!(%error, "writing the marker of the data folder failed");
             }
         };
-        self.state = MarkState::Marks(tokio::task::spawn_blocking(mark));
+        self.state = MarkState::Marks(spawn_blocking(mark));
     }
 
     /// Returns the folder after the last marker in progress is complete.

@@ -16,9 +16,10 @@ pub(crate) mod lifetimes;
 pub(crate) mod limits;
 mod links;
 pub(crate) mod listeners;
+pub(crate) mod node_span;
 mod read_ahead;
 pub(crate) mod removing;
-mod request_spans;
+pub(crate) mod request_spans;
 mod run;
 pub(crate) mod schemas;
 pub(crate) mod ticket_tokens;
@@ -84,6 +85,7 @@ pub struct Running {
     pub extensions: Extensions,
     /// The exporter of traces, if one is configured.
     pub spans: Option<SpanSink>,
+    pub span: node_span::NodeSpan,
     pub background: BackgroundWork,
     pub stop: CancellationToken,
     pub ended: watch::Receiver<Option<Ended>>,

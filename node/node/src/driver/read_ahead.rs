@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use meshwork_base::internals::tasks::JoinSet;
 use meshwork_net::NetEvent;
 use meshwork_sync::{Exchange, Key, Message, ReadStore, Record, Space, Store};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::{Command, NodeRequest};
@@ -254,7 +254,7 @@ mod tests {
             assert_eq!(ahead.readers.len(), READERS_MAX);
         }
         disk.open();
-        ahead.readers.join_all().await;
+        std::mem::take(&mut *ahead.readers).join_all().await;
         let mut read = disk.state.lock().unwrap().0.clone();
         read.sort();
         assert_eq!(read, records().collect::<Vec<_>>());

@@ -11,12 +11,35 @@ use meshwork_membership::NodeId;
 use meshwork_protocol::Output;
 use meshwork_sync::{Exchange, Key, Message, Output as Replicated, RequestId};
 
-use super::NodeRequest;
-use crate::spans::{OpenSpan, SpanContext, SpanSide, SpanSink};
+use super::node_span::{OpenRequests, request_span};
+use super::{NodeRequest, Running};
+use crate::spans::{self, OpenSpan, SpanContext, SpanSide, SpanSink};
 
-/// The requests that are being followed, or `None` if no traces are exported.
+/// The requests that are being followed.
 #[derive(Debug, Default)]
-pub(super) struct RequestSpans(Option<Box<Followed>>);
+pub(super) struct RequestSpans {
+    /// `None` if no traces are exported.
+    followed: Option<Box<Followed>>,
+    open: OpenRequests,
+}
+
+/// The exported trace and the `tracing` span to which a request belongs.
+#[derive(Debug)]
+pub struct RequestTrace {
+    pub(super) context: Option<SpanContext>,
+    pub(super) span: tracing::Span,
+}
+
+impl RequestTrace {
+    /// Reads the trace and the span of the calling task.
+    pub(crate) fn of_caller(running: &Running, request: &NodeRequest) -> Self {
+        let (name, key) = describe(request);
+        Self {
+            context: running.spans.as_ref().and_then(|_| spans::current()),
+            span: request_span(running.id, name, key),
+        }
+    }
+}
 
 #[derive(Debug)]
 struct Followed {
@@ -44,25 +67,30 @@ pub(super) struct TracedRequest {
 
 impl TracedRequest {
     pub(super) fn of(request: &NodeRequest) -> Self {
-        let (name, key) = match request {
-            NodeRequest::Write { change, .. } => ("write", Some(&change.key)),
-            NodeRequest::Read { read, .. } => ("read", Some(&read.key)),
-            NodeRequest::Locate { key, .. } => ("locate", Some(key)),
-            NodeRequest::History { .. } => ("history", None),
-            NodeRequest::Export { .. } => ("export", None),
-            NodeRequest::Claim { .. } => ("claim", None),
-            NodeRequest::List { .. } => ("list", None),
-            NodeRequest::Strong { .. } => ("ask the strong group", None),
-            NodeRequest::OpenSession { .. } => ("open a session", None),
-        };
+        let (name, key) = describe(request);
         let key = key.cloned();
         Self { name, key }
     }
 }
 
+/// Returns the name of a request, and its key.
+fn describe(request: &NodeRequest) -> (&'static str, Option<&Key>) {
+    match request {
+        NodeRequest::Write { change, .. } => ("write", Some(&change.key)),
+        NodeRequest::Read { read, .. } => ("read", Some(&read.key)),
+        NodeRequest::Locate { key, .. } => ("locate", Some(key)),
+        NodeRequest::History { .. } => ("history", None),
+        NodeRequest::Export { .. } => ("export", None),
+        NodeRequest::Claim { .. } => ("claim", None),
+        NodeRequest::List { .. } => ("list", None),
+        NodeRequest::Strong { .. } => ("ask the strong group", None),
+        NodeRequest::OpenSession { .. } => ("open a session", None),
+    }
+}
+
 impl RequestSpans {
     pub(super) fn new(sink: Option<SpanSink>) -> Self {
-        Self(sink.map(|sink| {
+        let followed = sink.map(|sink| {
             Box::new(Followed {
                 sink,
                 requests: BTreeMap::new(),
@@ -70,12 +98,21 @@ impl RequestSpans {
                 asked: BTreeMap::new(),
                 served: BTreeMap::new(),
             })
-        }))
+        });
+        let open = OpenRequests::default();
+        Self { followed, open }
+    }
+
+    /// Keeps the `tracing` span of a request open until its answer.
+    pub(super) fn hold(&mut self, id: RequestId, span: tracing::Span) {
+        self.open.insert(id, span);
     }
 
     /// Begins to follow a request that the core has received.
     pub(super) fn begin(&mut self, id: RequestId, parent: SpanContext, request: TracedRequest) {
-        let Some(followed) = &mut self.0 else { return };
+        let Some(followed) = &mut self.followed else {
+            return;
+        };
         let TracedRequest { name, key } = request;
         let mut open = OpenSpan::within(parent, name, SpanSide::Within);
         if let Some(key) = key {
@@ -93,7 +130,10 @@ impl RequestSpans {
     /// Ends the span of a request that the core has answered.
     #[expect(clippy::wildcard_enum_match_arm, reason = "few of many are answers")]
     pub(super) fn answered(&mut self, output: &Output) {
-        let Some(followed) = &mut self.0 else { return };
+        if self.followed.is_none() && self.open.is_empty() {
+            return;
+        }
+
         let (id, failure) = match output {
             Output::Replication(Replicated::Written { id, result }) => (id, failure(result)),
             Output::Replication(Replicated::Found { id, result }) => (id, failure(result)),
@@ -105,14 +145,20 @@ impl RequestSpans {
             Output::Strong { id, result } => (id, failure(result)),
             _ => return,
         };
-        if let Some(open) = followed.requests.remove(id) {
+
+        self.open.end(*id, failure.as_ref());
+        if let Some(followed) = &mut self.followed
+            && let Some(open) = followed.requests.remove(id)
+        {
             followed.sink.take(open.end(failure));
         }
     }
 
     /// Adds the trace to a frame that belongs to one, before it is sent.
     pub(super) fn sends(&mut self, to: NodeId, frame: &mut Vec<u8>) {
-        let Some(followed) = &mut self.0 else { return };
+        let Some(followed) = &mut self.followed else {
+            return;
+        };
         match Message::exchange(frame) {
             Some(Exchange::PushAck(id)) => followed.serve(to, Exchange::Push(id)),
             Some(Exchange::Got(id)) => followed.serve(to, Exchange::Get(id)),
@@ -128,7 +174,9 @@ impl RequestSpans {
 
     /// Looks for a trace in a received frame.
     pub(super) fn receives(&mut self, from: NodeId, frame: &[u8]) {
-        let Some(followed) = &mut self.0 else { return };
+        let Some(followed) = &mut self.followed else {
+            return;
+        };
         let (question, name) = match Message::exchange(frame) {
             Some(Exchange::PushAck(id)) => return followed.hear(from, Exchange::Push(id)),
             Some(Exchange::Got(id)) => return followed.hear(from, Exchange::Get(id)),

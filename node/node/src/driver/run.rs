@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meshwork_base::admission::Invites;
+use meshwork_base::internals::tasks::spawn_blocking;
 use meshwork_membership::{Event, NodeId, Time};
 use meshwork_net::{
     Address, DownReason, FailContact, Net, NetEvent, NetEvents, RefuseReason, SendFrame,
@@ -241,7 +242,7 @@ impl Driver {
             .committer
             .submit(LAST_BATCH, dir.lock().next_generation());
         let committer = self.committer;
-        let closing = tokio::task::spawn_blocking(move || committer.close());
+        let closing = spawn_blocking(move || committer.close());
         // The storage thread reports each batch that it still stores. If its reports were not
         // received, it would wait for ever.
         let mut ended = None;

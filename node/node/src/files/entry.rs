@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
+use meshwork_base::internals::tasks::spawn;
 use meshwork_crdt::{ApplyOp, CausalContext, Dot, Draft, Limits, Object, Op};
 use meshwork_membership::planted::{Bug, planted};
 use meshwork_protocol::Node;
@@ -568,7 +569,7 @@ impl FileEntry {
 async fn in_background(
     change: impl Future<Output = Result<Option<Written>, FileError>> + Send + 'static,
 ) -> Result<Option<Written>, FileError> {
-    tokio::spawn(change).await.map_err(std::io::Error::other)?
+    spawn(change).await.map_err(std::io::Error::other)?
 }
 
 /// Replaces the value of a key, unless the rule forbids it.

@@ -3,12 +3,13 @@
 
 use std::mem;
 
+use meshwork_base::internals::tasks::spawn_blocking;
 use meshwork_store::content::{ContentId, NewContent, PinnedContent, StoreContent};
 use meshwork_store::file_value::{INLINE_BYTES_MAX, ReferenceId};
 use meshwork_store::internals::UnfinishedUpload;
 use meshwork_sync::Key;
 use tokio::runtime::Handle;
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::JoinHandle;
 
 use super::error::FileError;
 use super::upload_quota::UploadQuota;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, OptionFuture};
 use meshwork_base::admission::Keypair;
+use meshwork_base::internals::tasks::{JoinSet, spawn};
 use meshwork_base::platform::{descriptor_limit, memory_bytes};
 use meshwork_leaf::channel::{Channel, HEARTBEAT_S, Handshake};
 use meshwork_leaf::packing::pack;
@@ -16,7 +17,6 @@ use meshwork_leaf_core::{
 };
 use meshwork_net::{LeafSocket, Net};
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::feeds::LeafHub;
@@ -62,7 +62,7 @@ pub(crate) fn start(mesh: &Mesh, keypair: Keypair) {
         arriving,
         bytes,
     });
-    tokio::spawn(async move {
+    spawn(async move {
         let (mesh, mut connections) = (&server.hub.mesh, JoinSet::new());
         tokio::select! {
             () = task.is_over() => {}

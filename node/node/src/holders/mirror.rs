@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::OptionFuture;
 use futures::{FutureExt, StreamExt, stream};
+use meshwork_base::internals::tasks::spawn;
 use meshwork_sync::{Key, List, Listed, Prefix};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -39,7 +40,7 @@ pub(super) async fn mirror_all(tools: HolderTools) {
             mirrors.entry(namespace.clone()).or_insert_with(|| {
                 let ends = stop.child_token();
                 let mirror = mirror(tools.clone(), namespace);
-                tokio::spawn(until(ends.clone(), mirror));
+                spawn(until(ends.clone(), mirror));
                 ends.drop_guard()
             });
         }

@@ -50,6 +50,7 @@ mod uploads;
 mod uses;
 mod verify;
 
+use meshwork_base::internals::tasks::spawn;
 use service::HolderService;
 pub(crate) use space::FileSpace;
 use tasks::HolderTools;
@@ -69,10 +70,10 @@ pub(crate) fn start(mesh: &Mesh, space: FileSpace) {
         mesh: mesh.downgrade(),
         contents,
     };
-    tokio::spawn(uploads::end_uploads(tools.clone(), follow_erasures(mesh)));
-    tokio::spawn(verify::verify_all(tools.clone()));
-    tokio::spawn(owed::add_owed(tools.clone()));
-    tokio::spawn(carried::fetch_carried(tools.clone()));
-    tokio::spawn(mirror::mirror_all(tools.clone()));
-    tokio::spawn(HolderService::new(mesh.id(), tools, space).run(errands, follow_erasures(mesh)));
+    spawn(uploads::end_uploads(tools.clone(), follow_erasures(mesh)));
+    spawn(verify::verify_all(tools.clone()));
+    spawn(owed::add_owed(tools.clone()));
+    spawn(carried::fetch_carried(tools.clone()));
+    spawn(mirror::mirror_all(tools.clone()));
+    spawn(HolderService::new(mesh.id(), tools, space).run(errands, follow_erasures(mesh)));
 }

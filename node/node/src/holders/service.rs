@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
+use meshwork_base::internals::tasks::JoinSet;
 use meshwork_dht::Seat;
 use meshwork_membership::NodeId;
 use meshwork_protocol::RoomSurvey;
@@ -16,7 +17,6 @@ use meshwork_protocol::internals::TierSurvey;
 use meshwork_store::content::{ContentId, ListedContent};
 use meshwork_sync::{Erasures, MemberTier};
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use self::handover::HandOver;

@@ -22,7 +22,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 use tokio_util::sync::DropGuard;
 
+use crate::NetworkCost;
 use crate::driver::command::{CallNode, CallResult};
+use crate::driver::request_spans::RequestTrace;
 use crate::driver::{
     Command, DriverCommand, Ended, InviteError, NodeCall, NodeRequest, OpenedSession, Removal,
     RemoveError, Running, WantedInvite, mark_out,
@@ -30,7 +32,6 @@ use crate::driver::{
 use crate::mesh::session::{ClientSession, RefuseSession};
 use crate::setup::standing::Out;
 use crate::transfer::Contents;
-use crate::{NetworkCost, spans};
 
 /// A running node, with all that an application can do with it.
 ///
@@ -659,8 +660,7 @@ impl Mesh {
             timeout,
             answer,
         };
-        let command = Command::Request(Box::new(request), None);
-        self.commands.try_send(command).is_ok()
+        self.commands.try_send(self.traced(request)).is_ok()
     }
 
     /// Opens a strong session. The node keeps it alive until the receiver is dropped; the receiver
@@ -725,10 +725,14 @@ impl Mesh {
         request: impl FnOnce(oneshot::Sender<T>) -> NodeRequest,
     ) -> Option<oneshot::Receiver<T>> {
         let (answer, answered) = oneshot::channel();
-        let context = self.running.spans.as_ref().and_then(|_| spans::current());
-        let request = Command::Request(Box::new(request(answer)), context);
-        self.commands.send(request).await.ok()?;
+        let command = self.traced(request(answer));
+        self.commands.send(command).await.ok()?;
         Some(answered)
+    }
+
+    fn traced(&self, request: NodeRequest) -> Command {
+        let trace = RequestTrace::of_caller(&self.running, &request);
+        Command::Request(Box::new(request), trace)
     }
 }
 

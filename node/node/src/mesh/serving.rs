@@ -239,6 +239,11 @@ pub fn unused_name(mesh: &Mesh) -> String {
     mesh.running.unused_name()
 }
 
+/// Returns the `tracing` span for tasks that belong to a node, and not to their caller.
+pub fn node_span(mesh: &Mesh) -> tracing::Span {
+    mesh.running.span.0.clone()
+}
+
 /// Whether an exporter of traces is configured.
 pub fn exports_spans(mesh: &Mesh) -> bool {
     mesh.running.spans.is_some()

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use meshwork_base::internals::tasks::{spawn, spawn_blocking};
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::{distinct_name, namespace_of_name};
 use tokio::sync::Notify;
@@ -119,7 +120,7 @@ pub(crate) fn start(mesh: &Mesh) {
     let (task, stop) = (mesh.running.background.begin(), mesh.running.stop.clone());
     let requests = mesh.running.net.as_ref();
     let requests = requests.and_then(|net| net.take_query_requests());
-    tokio::spawn(async move {
+    spawn(async move {
         let mesh = keeper.mesh.clone();
         let serve = async {
             match requests {
@@ -206,7 +207,7 @@ impl ViewKeeper {
         };
         let stop = CancellationToken::new();
         let stopped = stop.clone().cancelled_owned();
-        let task = tokio::spawn(async move {
+        let task = spawn(async move {
             tokio::select! {
                 () = stopped => {}
                 () = feed.run() => {}
@@ -222,7 +223,7 @@ impl ViewKeeper {
     async fn clean(&self) {
         let wanted = definitions(&self.mesh).await.unwrap_or_default();
         let folder = self.folder.clone();
-        let clean = tokio::task::spawn_blocking(move || {
+        let clean = spawn_blocking(move || {
             for (namespace, path) in views_in(&folder) {
                 if !wanted.contains_key(&namespace)
                     && let Err(error) = remove(&path)

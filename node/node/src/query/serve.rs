@@ -4,11 +4,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meshwork_base::internals::tasks::JoinSet;
 use meshwork_membership::NodeId;
 use meshwork_net::{ContentSender, ContentStream};
 use meshwork_sync::{Prefix, Right};
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::answer::RowSet;

@@ -13,6 +13,7 @@ use futures::future::BoxFuture;
 use meshwork_base::admission::{Credential, Invites, Keypair, NoEntropy, ParseTicket, Ticket};
 use meshwork_base::byte_size::ByteSize;
 use meshwork_base::internals::shell_word;
+use meshwork_base::internals::tasks::spawn;
 use meshwork_base::wall_clock;
 use meshwork_crdt::{Merges, ReplicaId};
 use meshwork_membership::{MemberRole, Meta, NodeId, Time};
@@ -27,11 +28,13 @@ use meshwork_sync::MemberTier;
 use meshwork_sync::{Config, ReadStore, Store, Terms};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
 use zeroize::Zeroizing;
 
 use super::store::{OpenedStore, adopt};
 use crate::driver::extensions::Extensions;
 use crate::driver::limits::{Limits, object_cache_bytes};
+use crate::driver::node_span::NodeSpan;
 use crate::driver::unsettled::UnsettledReferences;
 use crate::driver::{
     BackgroundWork, Command, Copies, Driver, Parts, Running, TimedStore, sponsors,
@@ -488,7 +491,10 @@ impl Builder {
 
     /// Opens the data folder. If it contains no node, the first start creates one as the
     /// application has requested.
-    async fn open_folder(&mut self) -> Result<(Opened, DataFiles, Member), StartMesh> {
+    async fn open_folder(
+        &mut self,
+        span: &NodeSpan,
+    ) -> Result<(Opened, DataFiles, Member), StartMesh> {
         let unlock = |key: FolderKey| match self.first_start {
             Some(_) => UnlockedFolder::open_or_create(&self.folder, &key),
             None => UnlockedFolder::open(&self.folder, &key),
@@ -511,7 +517,11 @@ impl Builder {
         }
         let opened = DataDir::open(&self.folder)?;
         let folder = std::path::absolute(&self.folder).unwrap_or_else(|_| self.folder.clone());
-        Ok((opened, DataFiles::of(&folder)?, self.load()?))
+        let files = DataFiles::of(&folder)?;
+        let member = self.load()?;
+
+        span.identify(member.keypair.node_id());
+        Ok((opened, files, member))
     }
 
     /// Returns the addresses on which the node listens for members.
@@ -566,12 +576,13 @@ impl Builder {
 
     /// Each crate compiles the async functions that it awaits. The box keeps the driver in this one.
     fn start_boxed(self) -> BoxFuture<'static, Result<Mesh, StartMesh>> {
-        Box::pin(self.start_parts())
+        let span = NodeSpan::begin();
+        Box::pin(self.start_parts(span.clone()).instrument(span.0))
     }
 
-    async fn start_parts(mut self) -> Result<Mesh, StartMesh> {
+    async fn start_parts(mut self, span: NodeSpan) -> Result<Mesh, StartMesh> {
         let listen = self.listen.take().transpose().map_err(StartMesh::Address)?;
-        let (opened, files, member) = self.open_folder().await?;
+        let (opened, files, member) = self.open_folder(&span).await?;
         let mut disk = OpenedStore::open(&opened, &files, &member.settings)?;
         let adopted = adopt(opened, &mut disk, &member, self.takeover.as_deref()).await?;
         first_kept::forget(&self.folder);
@@ -618,6 +629,7 @@ impl Builder {
             limits: Limits::default(),
             extensions: Extensions::default(),
             spans: self.spans,
+            span,
             background: BackgroundWork::default(),
             stop: CancellationToken::new(),
             ended,
@@ -635,7 +647,7 @@ impl Builder {
             kept_port,
             clock: NodeClock::start(),
         });
-        tokio::spawn(driver.run(received, events, disk.outcomes, report));
+        spawn(driver.run(received, events, disk.outcomes, report));
         Ok(begin(commands, running, space, keypair))
     }
 }

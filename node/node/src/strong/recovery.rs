@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use meshwork_base::internals::tasks::spawn_blocking;
 use meshwork_base::wall_clock;
 use meshwork_store::encryption::DataFiles;
 use tokio::time::{Instant, sleep};
@@ -92,7 +93,7 @@ async fn save(folder: &DataFiles, copy: &StrongCopy) -> Result<PathBuf, RecoverS
     let group: String = copy.id.group.to_string().chars().take(8).collect();
     let file = folder.file(&format!("strong-{group}-{}.backup", copy.id.last));
     let (path, bytes) = (file.path().to_owned(), copy.backup.clone());
-    let written = tokio::task::spawn_blocking(move || file.write(&bytes)).await;
+    let written = spawn_blocking(move || file.write(&bytes)).await;
     let reason = match written {
         Ok(Ok(())) => return Ok(path),
         Ok(Err(error)) => error.to_string(),

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meshwork_base::internals::tasks::{JoinSet, spawn, spawn_blocking};
 use meshwork_base::locked::Locked;
 use meshwork_membership::NodeId;
 use meshwork_store::content::{
@@ -14,7 +15,6 @@ use meshwork_store::content::{
 use meshwork_store::internals::TransferPlan;
 use meshwork_sync::{Key, Terms};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
-use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::admission::SpaceGrant;
@@ -185,6 +185,7 @@ impl Fetch {
         let (reports, events) = mpsc::channel(EVENTS_MAX);
         let now = Instant::now();
         let grant = SharedGrant::default();
+        let span = contents.0.span.clone();
         let fetch = Self {
             plan: TransferPlan::new(content.shape()),
             slot: None,
@@ -213,7 +214,7 @@ impl Fetch {
             state,
             grant: Arc::clone(&grant),
         };
-        tokio::spawn(fetch.run(wanted));
+        span.in_scope(|| spawn(fetch.run(wanted)));
         Arc::new(FetchHandle {
             wants,
             state: told,

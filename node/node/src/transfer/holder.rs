@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use meshwork_base::internals::tasks::spawn_blocking;
 use meshwork_membership::NodeId;
 use meshwork_net::internals::allow_bypass;
 use meshwork_net::{ContentReceiver, ContentSender, ContentStream};
@@ -16,7 +17,7 @@ use meshwork_store::content::{
 };
 use meshwork_sync::Key;
 use tokio::sync::mpsc;
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::links::{FetchCredit, HolderLink};

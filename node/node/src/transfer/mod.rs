@@ -55,6 +55,7 @@ use futures::future::join_all;
 use links::HolderLink;
 use loans::ContentLoans;
 use members::{ContentTier, KnownMembers};
+use meshwork_base::internals::tasks::{JoinSet, spawn};
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::blocking;
 use meshwork_membership::{MemberRole, NodeId};
@@ -74,7 +75,6 @@ use relay::RelayedUploads;
 pub(crate) use relay::UploadRelay;
 use serve::{ContentServer, ServedContents};
 use tokio::sync::{Notify, Semaphore, broadcast, mpsc, watch};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use traffic::ContentTraffic;
@@ -93,6 +93,8 @@ struct ContentsState {
     uploads: UnfinishedUploads,
     loans: Arc<ContentLoans>,
     net: Net,
+    /// The span of the node. A fetch runs within it, because it may outlive its first reader.
+    span: tracing::Span,
     /// The fetches in progress, which end with their last reader.
     fetches: Locked<BTreeMap<ContentId, Weak<FetchHandle>>>,
     /// Permits for fetches.
@@ -183,13 +185,14 @@ impl Contents {
                 figures: Arc::clone(&figures),
                 traffic: Arc::clone(&traffic),
             });
-            tokio::spawn(serve_all(server, requests, stop.clone()));
+            spawn(serve_all(server, requests, stop.clone()));
         }
         Self(Arc::new(ContentsState {
             store,
             uploads,
             loans,
             net,
+            span: tracing::Span::current(),
             fetches: Locked::default(),
             slots: Arc::new(Semaphore::new(FETCHES_MAX)),
             reuses: Semaphore::new(REUSES_MAX),

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use meshwork_base::internals::tasks::spawn;
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::blocking;
 use meshwork_crdt::internals::{absent_changes, has_any_change};
@@ -96,7 +97,8 @@ pub fn expect_late_edits(mesh: &Mesh, key: Key) {
     drop(texts);
     let weak = mesh.downgrade();
     let turn = move || shared.lock().take_turn(Instant::now());
-    tokio::spawn(async move {
+    let _node = mesh.running.span.0.enter();
+    spawn(async move {
         while let Some(due) = turn() {
             if due.is_empty() {
                 sleep(Duration::from_secs(1)).await;

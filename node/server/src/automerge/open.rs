@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meshwork_base::internals::tasks::spawn;
 use meshwork_crdt::{CausalContext, Op, RefuseSync, SyncClient, SyncReceived, SyncedDocument};
 use meshwork_node::internals::mesh::{recall_documents, set_user};
 use meshwork_node::{Options, RequestError, WatchEvent};
@@ -447,7 +448,7 @@ impl OpenClient {
         if !core::mem::replace(&mut self.was_told, true) {
             self.tell(me, error);
             let hang_up = self.hang_up.clone();
-            tokio::spawn(async move {
+            spawn(async move {
                 hang_up.run_until_cancelled(sleep(RETRIED_AFTER)).await;
                 hang_up.cancel();
             });

@@ -10,6 +10,7 @@ use std::time::Duration;
 use axum::extract::Request;
 use axum::response::Response;
 use futures::{SinkExt, StreamExt};
+use meshwork_base::internals::tasks::spawn;
 use meshwork_leaf_core::{
     Denial, LeafId, MESSAGE_BYTES_MAX, Outcome, ToLeaf, ToMember, decode, encode,
 };
@@ -159,7 +160,7 @@ async fn sync(
                 // The end of a token must not stop a transaction between two of its writes.
                 Some(ToMember::Upload(upload)) => {
                     replica.note_upload(&upload);
-                    let merging = tokio::spawn(async move { (session.handle_message(ToMember::Upload(upload)).await, session) });
+                    let merging = spawn(async move { (session.handle_message(ToMember::Upload(upload)).await, session) });
                     let (handled, returned) = merging.await.map_err(|_stopped| broken())?;
                     session = returned;
                     handled

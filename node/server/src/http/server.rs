@@ -10,14 +10,16 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use meshwork_base::admission::NoEntropy;
+use meshwork_base::internals::tasks::{JoinSet, spawn};
 use meshwork_base::locked::Locked;
 use meshwork_net::{ReadCertificate, WebCertificate, WebDoor, WebWire};
 use meshwork_node::Mesh;
 use meshwork_node::internals::mesh::is_encrypted;
+use meshwork_node::internals::mesh::node_span;
 use meshwork_store::{explained, write_atomically};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::connection_tasks::{OfConnection, Requests};
@@ -283,6 +285,7 @@ impl Http {
         if door.gate.has_page() {
             usage::record(&door);
         }
+        let span = node_span(&door.mesh);
         let server = Server {
             listener,
             tls: opening.tls,
@@ -293,7 +296,7 @@ impl Http {
         Ok(Self {
             address,
             url,
-            serving: Locked::new(Some(tokio::spawn(server.run(begun)))),
+            serving: Locked::new(Some(span.in_scope(|| spawn(server.run(begun))))),
             _stop_on_drop: stop.clone().drop_guard(),
             stop,
         })

@@ -8,6 +8,7 @@ use std::time::Duration;
 use axum::response::Response;
 use axum::response::sse::Event;
 use futures::{FutureExt, TryFutureExt};
+use meshwork_base::internals::tasks::spawn;
 use meshwork_node::internals::driver::PoolPermit;
 use meshwork_node::strong::{AcquireError, Finding, Lease, LockGuard, LockHolder, Mode, Query};
 use meshwork_sync::Key;
@@ -128,7 +129,7 @@ async fn resume(door: &Door, key: Key, ticket: LockTicket) -> Result<Response, D
     let grant = Arc::new(Grant::Resumable(guard, ticket));
     let (in_use, unused) = oneshot::channel::<()>();
     let lingering = Arc::clone(&grant);
-    tokio::spawn(async move {
+    spawn(async move {
         drop(unused.await);
         tokio::time::sleep(LINGER).await;
         drop(lingering);

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use capacity::Capacity;
 pub(crate) use capacity::object_cache_bytes;
+use meshwork_base::internals::tasks::spawn_blocking;
 use meshwork_sync::QuotaKind;
 pub(crate) use room::{FREE_BYTES, Room};
 use shares::{PoolPermit, RefusePermit, SharedPool, SharedRate};
@@ -118,7 +119,7 @@ impl Limits {
     ) -> Result<T, WorkFailed> {
         let permit = self.editors.take(user, 1).await;
         // The work continues if its client disconnects.
-        let done = tokio::task::spawn_blocking(move || {
+        let done = spawn_blocking(move || {
             let _permit = permit;
             work()
         })
