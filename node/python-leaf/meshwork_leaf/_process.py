@@ -12,6 +12,7 @@ import contextlib
 import logging
 import os
 import queue
+import signal
 import threading
 import weakref
 from collections.abc import Iterator
@@ -66,7 +67,8 @@ class _Process:
         """Prepares the opening of a leaf."""
         with self.starting:
             if self.worker is None:
-                self.worker = start_thread(self._work)
+                with _blocked_signals():
+                    self.worker = start_thread(self._work)
 
         # A leaf that the program has dropped must release its folder first.
         self.finish_tasks()
@@ -135,6 +137,22 @@ def start_thread(target: Callable[[], object]) -> threading.Thread | None:
     except RuntimeError:
         return None
     return thread
+
+
+@contextlib.contextmanager
+def _blocked_signals() -> Iterator[None]:
+    """A thread that starts meanwhile inherits the mask, and leaves signals to the threads of the host."""
+    if not hasattr(signal, "pthread_sigmask"):
+        yield
+        return
+
+    faults = {signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGSEGV}
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, ())
+    try:
+        signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals() - faults)
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
 def refuse_after_exit() -> None:
