@@ -2,11 +2,7 @@
 //!
 //! Run it with `cargo bench -p meshwork --bench room`. Two plans with different numbers of cached
 //! contents take turns. The other members confirm each eviction at once, and there is no disk.
-#![expect(
-    clippy::print_stdout,
-    clippy::indexing_slicing,
-    reason = "a program that prints a table"
-)]
+#![expect(clippy::print_stdout, reason = "a program that prints a table")]
 
 use std::time::{Duration, Instant};
 
