@@ -14,6 +14,7 @@ use meshwork_leaf_core::internals::OfferedFile;
 use meshwork_leaf_core::{LeafId, decode, encode};
 use serde::{Deserialize, Serialize};
 
+use crate::channel::random;
 use crate::frames::{FRAME_HEAD_BYTES, frames, seal, unseal};
 use crate::platform::{create_private, flush_folder, spare_bytes, unless_missing};
 
@@ -51,7 +52,7 @@ struct SpoolReader<'a> {
 
 const UPLOADS: &str = "leaf.uploads";
 const NEW: &str = "new";
-/// The last copy whose description was unreadable.
+/// Begins the name of a copy whose description is unreadable.
 const DAMAGED: &str = "damaged";
 const PLAIN: &str = "plain";
 const SEALED: &str = "sealed";
@@ -92,11 +93,13 @@ impl Spool {
                 continue;
             };
 
-            if let Some(copy) = SpooledFile::open(&path, cipher) {
+            // A lack of descriptors is no damage, and must not set all copies aside.
+            let file = File::open(&path)?;
+            if let Some(copy) = SpooledFile::open(file, &path, cipher) {
                 copies.insert(number, self.with_key(number, copy));
             } else {
-                let aside = damaged.insert(self.folder.join(DAMAGED));
-                fs::rename(&path, aside)?;
+                let name = format!("{DAMAGED}-{:016x}", u64::from_le_bytes(random()?));
+                fs::rename(&path, damaged.insert(self.folder.join(name)))?;
             }
         }
         Ok((copies, damaged))
@@ -174,10 +177,9 @@ impl Spool {
 }
 
 impl SpooledFile {
-    fn open(path: &Path, cipher: Option<Cipher>) -> Option<Self> {
+    fn open(file: File, path: &Path, cipher: Option<Cipher>) -> Option<Self> {
         let mut bytes = Vec::new();
-        let mut beginning = File::open(path).ok()?.take(HEADER_BYTES_MAX);
-        beginning.read_to_end(&mut bytes).ok()?;
+        file.take(HEADER_BYTES_MAX).read_to_end(&mut bytes).ok()?;
 
         let frame = frames(&bytes, 0).next().filter(|it| it.0 == 0)?;
         Some(Self {

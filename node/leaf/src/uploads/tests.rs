@@ -207,11 +207,11 @@ fn an_old_member_gets_no_offer_and_is_named() {
 fn damage_stops_only_its_upload_and_deletes_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let leaf = open(folder.path());
-    for key in [PHOTO, LOGS] {
+    for key in [PHOTO, LOGS, "fleet/{id}/third"] {
         leaf.upload_bytes(key, &noise(30_000)).unwrap();
     }
     drop(leaf);
-    for (path, at) in copies(folder.path()).iter().zip([20, 25_000]) {
+    for (path, at) in copies(folder.path()).iter().zip([20, 3, 25_000]) {
         let mut bytes = fs::read(path).unwrap();
         bytes[at] ^= 1;
         fs::write(path, bytes).unwrap();
@@ -221,7 +221,7 @@ fn damage_stops_only_its_upload_and_deletes_nothing() {
     assert!(leaf.shared.lock().device.uploads.damaged.is_some());
     assert!(receive(&leaf, 0).len() < 25_000);
     assert_eq!(leaf.uploads()[0].refusal, Some(UploadRefusal::Damaged));
-    assert_eq!(copies(folder.path()).len(), 2);
+    assert_eq!(copies(folder.path()).len(), 3);
 }
 
 #[test]
