@@ -249,7 +249,7 @@ impl FileEntry {
         }
         if bytes > INLINE_BYTES_MAX as u64 {
             Box::pin(self.contents()?.check_upload(bytes)).await?;
-            Box::pin(UploadQuota::new(&self.mesh, &self.key).admit(bytes, 0)).await?;
+            self.check_quota(bytes).await?;
         }
         if *rule == FileRule::None {
             return Ok(());
@@ -260,6 +260,11 @@ impl FileEntry {
         };
         let latest = found.as_ref().map(FoundFile::latest);
         rule.allows(latest).then_some(()).ok_or(FileError::Changed)
+    }
+
+    /// Refuses a content of this length if it would exceed a quota.
+    pub(crate) async fn check_quota(&self, bytes: u64) -> Result<(), FileError> {
+        Box::pin(UploadQuota::new(&self.mesh, &self.key).admit(bytes, 0)).await
     }
 
     /// Reads the description of the file, or `None` if there is none.

@@ -149,6 +149,16 @@ impl FileUpload {
         }
     }
 
+    /// Like [`write`](Self::write), but keeps no long content in memory, because many slow senders
+    /// may be connected.
+    pub(crate) async fn write_through(&mut self, bytes: &[u8]) -> Result<(), FileError> {
+        self.write(bytes).await?;
+        match self.is_long() && !self.piece.is_empty() {
+            true => self.store().await,
+            false => Ok(()),
+        }
+    }
+
     /// Ends the content.
     pub async fn finish(mut self) -> Result<ReceivedFile, FileError> {
         if !self.is_long() {

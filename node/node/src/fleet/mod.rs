@@ -5,13 +5,16 @@
 //! [`sockets`] uses the network, and timers run only on nodes with a network; the simulator drives
 //! the same sessions.
 //!
-//! A [`device`] also sends readings and reads files. The [`roster`] gives each name to one leaf, and
-//! [`gateways`] are limited members that serve the leaves of a site. Signed-in users share
-//! [`projects`].
+//! A [`device`] also sends readings and reads files, and the [`file_intake`] takes its own files.
+//! The [`roster`] gives each name to one leaf, and [`gateways`] are limited members that serve the
+//! leaves of a site. Signed-in users share [`projects`].
 
 mod announcements;
 pub(crate) mod device;
 pub(crate) mod feeds;
+mod file_intake;
+mod file_receipts;
+mod file_receiver;
 mod gateways;
 pub(crate) mod inventory;
 mod manifests;

@@ -21,6 +21,8 @@ pub(super) const REVOKED: &str = "revoked/";
 pub(super) const RESERVED: &str = "namespaces";
 /// The positions of the readings of a leaf, and its last report.
 pub(super) const DEVICE: &str = "device/";
+/// The last files that a leaf has uploaded, and their share of its quota.
+pub(super) const FILES: &str = "files/";
 /// The holder and the labels of a name.
 pub(super) const ROSTER: &str = "roster/";
 /// The leaves of a ticket with gateways have their records and uses below `site/TICKET/`. A gateway

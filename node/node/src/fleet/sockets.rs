@@ -11,6 +11,7 @@ use meshwork_base::internals::tasks::{JoinSet, spawn};
 use meshwork_base::platform::{descriptor_limit, memory_bytes};
 use meshwork_leaf::channel::{Channel, HEARTBEAT_S, Handshake};
 use meshwork_leaf::packing::pack;
+use meshwork_leaf_core::internals::{FileRequest, MemberCapabilities};
 use meshwork_leaf_core::{
     Denial, FromDevice, Greeting, Hello, LeafId, ToDevice, ToLeaf, ToMember, decode, decode_marked,
     encode, encode_marked,
@@ -20,6 +21,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::feeds::LeafHub;
+use super::file_intake::{FileIntake, FileLink};
 use super::session::LeafSession;
 use crate::mesh::Mesh;
 
@@ -31,6 +33,7 @@ struct LeafServer {
     arriving: Semaphore,
     /// Permits for the bytes of messages in transit, of all leaves together.
     bytes: Semaphore,
+    files: Arc<FileIntake>,
 }
 
 /// The answer for a piece of a file, while the member reads it.
@@ -61,6 +64,7 @@ pub(crate) fn start(mesh: &Mesh, keypair: Keypair) {
         net,
         arriving,
         bytes,
+        files: Arc::new(FileIntake::new()),
     });
     spawn(async move {
         let (mesh, mut connections) = (&server.hub.mesh, JoinSet::new());
@@ -165,6 +169,7 @@ impl LeafServer {
         let (mut received, mut received_at): (Vec<SemaphorePermit<'_>>, _) =
             (Vec::new(), Instant::now());
         let mut piece: Option<FileRead> = None;
+        let mut files = FileLink::default();
         loop {
             if session.reports_no_majority() {
                 let soon = heartbeat.deadline().min(Instant::now() + HEARTBEAT_OFFLINE);
@@ -178,11 +183,16 @@ impl LeafServer {
                 () = &mut heartbeat => {
                     (received.is_empty() || received_at.elapsed() < PIECE_WITHIN).then_some(())?;
                     heartbeat.as_mut().reset(Instant::now() + HEARTBEAT);
+                    files.handle_heartbeat();
                     Box::pin(session.handle_heartbeat()).await
                 }
                 Some(answer) = OptionFuture::from(piece.as_mut()) => {
                     piece = None;
                     self.send(socket, channel, encode_marked(&answer)).await?;
+                    Ok(())
+                }
+                Some(answer) = files.answer() => {
+                    self.send(socket, channel, answer.encode()).await?;
                     Ok(())
                 }
                 frame = socket.receive() => {
@@ -197,14 +207,34 @@ impl LeafServer {
                         Box::pin(sleep_until(paid_until - BURST)).await;
                     }
                     let _received = std::mem::take(&mut received);
-                    let handled = Box::pin(handle(session, &mut piece, message)).await;
-                    handled.map(|cost| paid_until += cost)
+                    if let Some(request) = FileRequest::decode(&message) {
+                        Box::pin(self.handle_file(session, &mut files, request)).await
+                    } else {
+                        let handled = Box::pin(handle(session, &mut piece, message)).await;
+                        handled.map(|cost| paid_until += cost)
+                    }
                 }
             };
             if let Err(denial) = handled {
                 return Some(denial);
             }
         }
+    }
+
+    async fn handle_file(
+        &self,
+        session: &mut LeafSession,
+        files: &mut FileLink,
+        request: FileRequest,
+    ) -> Result<(), Denial> {
+        // A device has one request open at most. Further ones would pile up in memory.
+        if files.is_busy() {
+            return Err(Denial::Malformed);
+        }
+
+        let receiver = session.file_receiver(&request).await?;
+        files.begin(&self.files, receiver, request);
+        Ok(())
     }
 
     fn reserve(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
@@ -238,7 +268,13 @@ fn next_message(session: &mut LeafSession) -> Option<Vec<u8>> {
     if let Some(notice) = session.poll_notice() {
         return Some(notice.encode());
     }
-    let for_device = session.poll_device_message().map(|it| encode_marked(&it));
+    let for_device =
+        session
+            .poll_device_message()
+            .map(|message| match matches!(message, ToDevice::Terms(_)) {
+                true => encode_marked(&(message, MemberCapabilities { takes_files: true })),
+                false => encode_marked(&message),
+            });
     for_device.or_else(|| session.poll_message().map(|it| encode(&it)))
 }
 

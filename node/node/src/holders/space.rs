@@ -93,7 +93,7 @@ pub(super) fn offered(limits: SpaceLimits, kept_bytes: u64, before: MemberRoom) 
 }
 
 /// Returns the weight of a member in the placement of contents.
-pub(super) fn weight_of(room: MemberRoom) -> u16 {
+pub(crate) fn weight_of(room: MemberRoom) -> u16 {
     let weight = (room.mib / ROOM_UNIT_MIB).min(1 << 15);
     u16::try_from(weight).expect("it is at most 2^15")
 }

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_membership::{Meta, NodeId};
 use meshwork_protocol::internals::tier_of;
+use meshwork_store::content::ContentId;
 use serde::{Deserialize, Serialize};
 
-use super::Contents;
 use super::safety::SafePlaces;
+use super::{ContentPlaces, Contents};
 
 /// The place of a content by its use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -74,6 +75,14 @@ impl Contents {
         let servers = &members.safe;
         let places = members.me.map(|me| SafePlaces { me, servers });
         places.is_some_and(|it| it.contains(keeper))
+    }
+
+    /// Whether a content with these places is safe, and no second copy is still on its way.
+    pub(crate) async fn is_delivered(&self, id: ContentId, places: &ContentPlaces) -> bool {
+        if !places.is_safe {
+            return false;
+        }
+        places.holders.len() > 1 || !self.alone().await.contains(&id) || self.copying().await == 0
     }
 
     /// Returns the tier of a copy on a member, or `None` in a mesh without cold storage.

@@ -1,6 +1,7 @@
 //! The connection of one leaf to this member, as messages.
 #![allow(missing_docs, clippy::missing_errors_doc, reason = "internal")]
 
+mod files;
 mod gathering;
 mod terms;
 
