@@ -8,7 +8,7 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
-use meshwork_leaf::{Leaf, LeafError, LeafLimit, LeafTicket};
+use meshwork_leaf::{Leaf, LeafError, LeafLimit, LeafTicket, UploadRefusal};
 use meshwork_sync::{Grant, Right};
 
 use crate::site::{PATIENCE, Site, eventually, within};
@@ -46,6 +46,14 @@ fn a_file_without_room_passes_through_to_its_reader() {
 #[test]
 fn a_leaf_on_a_nearly_full_disk_takes_small_writes() {
     if !run_on_small_disk("child_fills_the_disk_of_a_leaf", 4) {
+        eprintln!("{SKIPPED}");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn the_upload_of_a_leaf_waits_for_room_on_its_member() {
+    if !run_on_small_disk("child_uploads_to_a_full_disk", 224) {
         eprintln!("{SKIPPED}");
     }
 }
@@ -205,6 +213,7 @@ fn child_fills_the_disk_of_a_leaf() {
     };
     let open = || Leaf::open_or_join(folder.join("leaf"), ticket.to_string()).unwrap();
     let leaf = open();
+    leaf.upload_bytes("a/photo", &[0; 300_000]).unwrap();
     for number in 0..50 {
         leaf.put(&format!("a/{number}"), "x".repeat(10_000))
             .unwrap();
@@ -214,6 +223,9 @@ fn child_fills_the_disk_of_a_leaf() {
     assert!(matches!(refusal, Some(LeafError::ReadingsFull)));
     assert_eq!(leaf.status().near_limits, [LeafLimit::Disk]);
     leaf.put("a/alarm", true).unwrap();
+
+    let refusal = leaf.upload_bytes("a/photo", &[1; 100_000]);
+    assert!(matches!(refusal, Err(LeafError::UploadsFull { .. })));
 
     std::fs::write(folder.join("large"), vec![0; 4 << 20]).unwrap_err();
     let added = (0..).take_while(|_| leaf.counter("a/n").add(1).is_ok());
@@ -226,6 +238,36 @@ fn child_fills_the_disk_of_a_leaf() {
     let leaf = open();
     assert_eq!(leaf.counter("a/n").get().unwrap(), added + 1);
     assert_eq!(leaf.status().readings_waiting, readings);
+
+    // The refused upload has not replaced the earlier one, and a cancelled upload frees its space.
+    assert_eq!(leaf.uploads()[0].bytes, 300_000);
+    assert!(leaf.cancel_upload("a/photo").unwrap());
+    std::fs::write(folder.join("small"), vec![0; 250_000]).unwrap();
+}
+
+/// Not a test by itself: it needs the small disk.
+#[test]
+fn child_uploads_to_a_full_disk() {
+    let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else {
+        return;
+    };
+    let site = Site::founded("one");
+    let ticket = site.ok(&["invite", "--leaf", "--write", "photos/"]);
+    let elsewhere = PathBuf::from(std::env::var(LOG).unwrap()).with_file_name("leaf");
+    let leaf = Leaf::open_or_join(elsewhere, ticket.trim()).unwrap();
+
+    // Only the part of the disk that is reserved for keys stays free.
+    std::fs::write(folder.join("ballast"), vec![1; 96 << 20]).unwrap();
+    leaf.upload_bytes("photos/a", &vec![7; 2_000_000]).unwrap();
+    let refusal = leaf.sync(PATIENCE).unwrap_err();
+    assert!(matches!(
+        refusal,
+        LeafError::RefusedUpload(_, UploadRefusal::DiskFull)
+    ));
+
+    std::fs::remove_file(folder.join("ballast")).unwrap();
+    eventually("the file arrives", || leaf.sync(PATIENCE).ok());
+    assert!(site.run(&["files", "get", "photos/a", "-o", "-"]).stdout == vec![7; 2_000_000]);
 }
 
 /// Not a test by itself: it needs the small disk.

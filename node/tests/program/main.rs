@@ -44,6 +44,7 @@ mod javascript;
 mod keep;
 mod kinds;
 mod laws;
+mod leaf_uploads;
 mod leaves;
 mod linked;
 mod logs;

@@ -117,6 +117,16 @@ fn ask_leaf(leaf: &Leaf, [call, key, text]: [&str; 3], bytes: &[u8]) -> Result<W
         "add_together" => {
             done(leaf.transaction(|it| it.counter(key).add(1).and(it.counter(text).add(1))))?
         }
+        "put_file" => done(
+            leaf.upload_bytes(key, bytes)
+                .and_then(|()| leaf.sync(PATIENCE)),
+        )?,
+        "get_file" => {
+            let folder = tempfile::tempdir()?;
+            let path = folder.path().join("file");
+            leaf.download(key, &path)?;
+            all([std::fs::read(path)?])
+        }
         "synced" => done(leaf.sync(PATIENCE))?,
         "get" => found(leaf.register(key).latest()?)?,
         "get_string" => found(leaf.get::<String>(key)?)?,
@@ -175,6 +185,7 @@ fn code(error: &anyhow::Error) -> String {
         }
         (Some(Write(Refused(WriteError::ValueTooLarge { .. }))), _)
         | (_, Some(LeafError::TooLarge)) => "too_large",
+        (_, Some(LeafError::NoFile(_))) => "not_found",
         _ => return error.to_string(),
     }
     .into()
