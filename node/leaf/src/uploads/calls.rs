@@ -94,6 +94,8 @@ impl Leaf {
 
     fn enqueue(&self, key: &str, source: impl Read, bytes: u64) -> Result<(), LeafError> {
         let folder = self.shared.lock().folder()?;
+
+        // Two concurrent copies would both count on the same room.
         let turn = self.shared.spooling.lock();
         let _turn = turn.unwrap_or_else(PoisonError::into_inner);
 
@@ -112,7 +114,11 @@ impl Leaf {
         };
 
         let mut state = self.shared.lock();
-        state.folder()?;
+        if let Err(closed) = state.folder() {
+            drop(copy.and_then(|it| it.remove()));
+            return Err(closed);
+        }
+
         let uploads = &mut state.device.uploads;
         let pushed = copy.and_then(|it| uploads.push(it)).map_err(|error| {
             if error.kind() != io::ErrorKind::StorageFull {

@@ -73,9 +73,6 @@ impl Spool {
 
     /// Returns the copies by their numbers, and the path of a damaged one that was set aside.
     pub(super) fn load(&self) -> io::Result<(BTreeMap<u64, SpooledFile>, Option<PathBuf>)> {
-        // The call that wrote this file has not returned.
-        unless_missing(fs::remove_file(self.folder.join(NEW)))?;
-
         let entries = unless_missing(fs::read_dir(&self.folder).map(Some))?;
         let paths = entries.into_iter().flatten().map(|it| Ok(it?.path()));
         let mut paths = paths.collect::<io::Result<Vec<_>>>()?;
@@ -87,6 +84,11 @@ impl Spool {
             let cipher = match path.extension() {
                 Some(it) if it == PLAIN => None,
                 Some(it) if it == SEALED && self.cipher.is_some() => self.cipher.clone(),
+                // The call that wrote this file has not succeeded.
+                Some(it) if it == NEW => {
+                    drop(fs::remove_file(&path));
+                    continue;
+                }
                 _ => continue,
             };
             let Some(number) = path.file_stem().and_then(|it| it.to_str()?.parse().ok()) else {
@@ -137,8 +139,8 @@ impl Spool {
         BLOCK_BYTES + overhead(self.cipher.as_ref())
     }
 
-    /// Copies a source to a temporary file, and enters its length and hash in the header. Only one
-    /// thread may do so at a time. A source above `bytes_max` fails like a full disk.
+    /// Copies a source to a temporary file, and enters its length and hash in the header. A source
+    /// above `bytes_max` fails like a full disk.
     pub(super) fn write(
         &self,
         header: SpoolHeader,
@@ -148,9 +150,11 @@ impl Spool {
         fs::create_dir_all(&self.folder)?;
         flush_folder(&self.parent)?;
 
+        // A call on a closed leaf may still be copying while the folder is open again.
+        let name = format!("{:016x}.{NEW}", header.file.id);
         let mut copy = SpooledFile {
             header,
-            path: self.folder.join(NEW),
+            path: self.folder.join(name),
             cipher: self.cipher.clone(),
             start: 0,
         };

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use meshwork_leaf_core::internals::{FileAnswer, FileRequest, MemberCapabilities, OfferedFile};
+use meshwork_leaf_core::{DeviceTerms, ToDevice, decode_marked, encode_marked};
 
 use crate::tests::open;
 use crate::{Leaf, LeafError, LeafLimit, UploadRefusal};
@@ -110,7 +111,7 @@ fn a_power_cut_during_a_copy_leaves_only_the_earlier_uploads() {
     let bytes = fs::read(&second).unwrap();
     fs::remove_file(&second).unwrap();
     for cut in [0, 50, 9_000, bytes.len()] {
-        fs::write(second.with_file_name("new"), &bytes[..cut]).unwrap();
+        fs::write(second.with_extension("new"), &bytes[..cut]).unwrap();
         assert_eq!(lengths(&open(folder.path())), [5]);
         assert_eq!(copies(folder.path()).len(), 1);
     }
@@ -201,6 +202,19 @@ fn an_old_member_gets_no_offer_and_is_named() {
     assert_eq!(leaf.uploads()[0].refusal, Some(UploadRefusal::OldMember));
 
     assert_eq!(receive(&leaf, 0), b"1");
+}
+
+#[test]
+fn release_0_3_0_skips_the_capabilities_and_announces_none() {
+    let terms = ToDevice::Terms(DeviceTerms::default());
+    let present = encode_marked(&(&terms, MemberCapabilities { takes_files: true }));
+    assert_eq!(decode_marked::<ToDevice>(&present).as_ref(), Some(&terms));
+
+    let released = encode_marked(&terms);
+    assert_eq!(
+        decode_marked::<(ToDevice, MemberCapabilities)>(&released),
+        None
+    );
 }
 
 #[test]
