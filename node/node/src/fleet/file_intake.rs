@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use meshwork_base::internals::tasks::spawn;
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::descriptor_limit;
 use meshwork_leaf_core::LeafId;
@@ -84,7 +85,7 @@ impl FileLink {
             receiver.answer(request, &mut open, &intake.transfers).await
         };
         let answer = stop.run_until_cancelled_owned(Box::pin(answer));
-        self.request = Some(tokio::spawn(answer));
+        self.request = Some(spawn(answer));
     }
 
     /// Waits for the answer to the open request, if there is any. Dropping the future loses nothing.

@@ -268,14 +268,16 @@ fn next_message(session: &mut LeafSession) -> Option<Vec<u8>> {
     if let Some(notice) = session.poll_notice() {
         return Some(notice.encode());
     }
-    let for_device =
-        session
-            .poll_device_message()
-            .map(|message| match matches!(message, ToDevice::Terms(_)) {
-                true => encode_marked(&(message, MemberCapabilities { takes_files: true })),
-                false => encode_marked(&message),
-            });
+    let for_device = session.poll_device_message().map(encode_for_device);
     for_device.or_else(|| session.poll_message().map(|it| encode(&it)))
+}
+
+/// The capabilities follow the terms, where a leaf of release 0.3.0 skips them.
+fn encode_for_device(message: ToDevice) -> Vec<u8> {
+    match matches!(message, ToDevice::Terms(_)) {
+        true => encode_marked(&(message, MemberCapabilities { takes_files: true })),
+        false => encode_marked(&message),
+    }
 }
 
 /// Handles a request, and returns the time that it costs the leaf beyond the usual pace.
