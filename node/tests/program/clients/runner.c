@@ -8,6 +8,7 @@
 
 static meshwork_node *node;
 static meshwork_leaf *leaf;
+static char fetched[4096];
 
 #define IS(name) (strcmp(call, #name) == 0)
 #define CALL(name, ...) (node ? meshwork_##name(node, __VA_ARGS__) : meshwork_leaf_##name(leaf, __VA_ARGS__))
@@ -21,6 +22,17 @@ static int add_to_both(meshwork_leaf *scope, void *context) {
     const char **keys = context;
     int result = meshwork_leaf_counter_add(scope, keys[0], 1);
     return result ? result : meshwork_leaf_counter_add(scope, keys[1], 1);
+}
+
+static int get_file(const char *key) {
+    static char content[100000];
+    int is_new;
+    int result = meshwork_leaf_download(leaf, key, fetched, &is_new);
+    if (result) return result;
+
+    FILE *file = fopen(fetched, "rb");
+    say(NULL, content, fread(content, 1, sizeof content, file));
+    return fclose(file);
 }
 
 static int run(const char *call, const char *key, const char *word, size_t size) {
@@ -42,7 +54,10 @@ static int run(const char *call, const char *key, const char *word, size_t size)
     if (IS(log_append) && leaf) return meshwork_leaf_append(leaf, key, word);
     if (IS(add_together) && leaf) return meshwork_leaf_transaction(leaf, add_to_both, (const char *[]){key, word});
     if (IS(synced)) return node ? meshwork_synced(node, 20000) : meshwork_leaf_sync(leaf, 20000);
-    if (IS(list_take) && node) {
+    if (IS(get_file) && leaf) return get_file(key);
+    if (IS(put_file) && leaf) {
+        if (!(result = meshwork_leaf_upload_bytes(leaf, key, word, size))) result = meshwork_leaf_sync(leaf, 20000);
+    } else if (IS(list_take) && node) {
         result = meshwork_list_take(node, key, &value, NULL);
     } else if (IS(get)) {
         if (!(result = CALL(get, key, &value, &size))) say(NULL, value, size);
@@ -59,6 +74,7 @@ int main(int count, char **given) {
     if (strcmp(given[1], "c") ? meshwork_leaf_open(given[2], given[3], NULL, &leaf)
                               : meshwork_join(given[2], given[3], "c", "127.0.0.1:0", &node))
         return fprintf(stderr, "%s\n", meshwork_error()), 1;
+    snprintf(fetched, sizeof fetched, "%s.fetched", given[2]);
     for (;;) {
         char line[24], *words[8] = {0};
         size_t size = 0;
