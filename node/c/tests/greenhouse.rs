@@ -13,12 +13,20 @@ fn compile(name: &str, folder: &Path) -> Option<Command> {
     let test = std::env::current_exe().unwrap();
     let built = test.parent().unwrap();
     let mut cc = Command::new("cc");
-    cc.args(["-std=c99", "-Wall", "-Wextra", "-Werror", "-pedantic", "-I"])
-        .args([here.join("include"), here.join(format!("tests/{name}.c"))])
-        .arg("-L")
-        .arg(built)
-        .args(["-lmeshwork_c", "-o"])
-        .arg(folder.join(name));
+    cc.args([
+        "-std=c99",
+        "-Wall",
+        "-Wextra",
+        "-Werror",
+        "-pedantic",
+        "-pthread",
+        "-I",
+    ])
+    .args([here.join("include"), here.join(format!("tests/{name}.c"))])
+    .arg("-L")
+    .arg(built)
+    .args(["-lmeshwork_c", "-o"])
+    .arg(folder.join(name));
     let status = cc
         .status()
         .inspect_err(|_| eprintln!("SKIPPED: programs in C need `cc`"));
@@ -143,5 +151,45 @@ async fn a_program_in_c_appends_readings_and_downloads_a_file() {
     let log = mesh.log("readings/air-1/air").unwrap();
     let entries = log.read(Default::default()).await.unwrap().entries;
     assert_eq!(entries.last().unwrap().value::<[u32; 1]>().unwrap(), [200]);
+    mesh.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_in_c_uses_views_jobs_and_uploads() {
+    let scratch = tempfile::tempdir().unwrap();
+    let Some(mut program) = compile("camera", scratch.path()) else {
+        return;
+    };
+    let [member, leaf, image] = ["a", "b", "next.bin"].map(|name| scratch.path().join(name));
+    let builder = Mesh::builder(&member).or_found("home");
+    let mesh = builder.listen_on("127.0.0.1:0").start().await.unwrap();
+
+    let content = vec![7; 300_000];
+    let firmware = mesh.files("firmware").unwrap();
+    let stored = firmware.put("2.bin", &*content, Default::default());
+    stored.await.unwrap();
+
+    let grants = |right| {
+        let prefixes = ["fleet/{id}/", "photos/", "firmware/"];
+        Vec::from(prefixes.map(|it| Grant {
+            right,
+            within: it.parse().ok(),
+        }))
+    };
+    let mut terms = TicketTerms::new(1, Duration::from_secs(600));
+    terms.grants = grants(Right::Write);
+    let ticket = mesh.invite_leaves(terms).await.unwrap();
+    assert_eq!(output(program.arg(leaf).arg(ticket).arg(&image)), "");
+
+    let photos = mesh.files("photos").unwrap();
+    for (name, expected) in [("sharp", &b"123456"[..]), ("copy", &content)] {
+        photos.save(name, &image).await.unwrap().unwrap();
+        assert_eq!(std::fs::read(&image).unwrap(), expected);
+    }
+
+    let ticket = &mesh.tickets().await.unwrap()[0].id;
+    let limited = mesh.limit_leaves(ticket, Some(grants(Right::Read)), None, None);
+    limited.await.unwrap();
+    assert_eq!(output(program.arg("refused")), "");
     mesh.stop().await;
 }
