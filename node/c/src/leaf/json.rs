@@ -53,9 +53,12 @@ forms!(plain: bool, i64, u16, u64; text: Dot, Kind, ReplicaId);
 
 impl Form for Vec<u8> {
     fn read(json: &Value) -> Option<Self> {
-        match json.as_str() {
-            Some(text) => Some(text.into()),
-            None => BASE64.decode(json["base64"].as_str()?.as_bytes()).ok(),
+        match json {
+            Value::String(text) => Some(text.as_str().into()),
+            Value::Object(fields) if fields.len() == 1 => {
+                BASE64.decode(json["base64"].as_str()?.as_bytes()).ok()
+            }
+            _ => None,
         }
     }
 

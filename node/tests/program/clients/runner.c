@@ -35,7 +35,54 @@ static int get_file(const char *key) {
     return fclose(file);
 }
 
-static int run(const char *call, const char *key, const char *word, size_t size) {
+/* Keeps the higher of two digits. */
+static int higher(void *unused, const void *mine, size_t mine_size, const void *theirs, size_t theirs_size, meshwork_leaf_joined *joined) {
+    const char *a = mine, *b = theirs;
+    if (mine_size != 1 || theirs_size != 1 || *a < '0' || *a > '9' || *b < '0' || *b > '9') return MESHWORK_INVALID;
+    return meshwork_leaf_joined_set(joined, *a > *b ? a : b, 1);
+}
+
+/* Writes a field of a map, or reads it if there is no value. */
+static int visit_field(const char *key, const char *name, const char *written, size_t size) {
+    meshwork_leaf *map;
+    void *value = NULL;
+    int result = meshwork_leaf_map(leaf, key, &map);
+
+    if (!result && written) result = meshwork_leaf_put(map, name, written, size);
+    if (!result && !written && !(result = meshwork_leaf_get(map, name, &value, &size))) say(NULL, value, size);
+    meshwork_free(value);
+    meshwork_leaf_close(map);
+    return result;
+}
+
+/* The calls that a member in C lacks. `last` is the last word, and has `size` bytes. */
+static int run_on_leaf(const char *call, const char *key, const char *word, const char *last, size_t size) {
+    char operations[1024], *text = NULL;
+    int is_on, result = 0;
+
+    if (IS(flag_set)) return meshwork_leaf_flag_set(leaf, key, !strcmp(word, "true"));
+    if (IS(map_put)) return visit_field(key, word, last, size);
+    if (IS(get_field)) return visit_field(key, word, NULL, 0);
+    if (IS(highest)) return meshwork_leaf_custom_merge(leaf, key, 1, word, size);
+
+    if (IS(apply)) {
+        snprintf(operations, sizeof operations, "[%s]", word);
+        result = meshwork_leaf_apply(leaf, key, operations);
+    } else if (IS(get_flag)) {
+        if (!(result = meshwork_leaf_flag_get(leaf, key, &is_on))) say(NULL, is_on ? "true" : "false", is_on ? 4 : 5);
+    } else if (IS(get_highest)) {
+        if (!(result = meshwork_leaf_custom_get(leaf, key, 1, (void **)&text, &size))) say(NULL, text, size);
+    } else if (IS(get_values)) {
+        /* The table shows the values without the brackets of their array. */
+        if (!(result = meshwork_leaf_values(leaf, key, &text))) say(NULL, text + 1, strlen(text) - 2);
+    } else {
+        say(NULL, "!lacks", 6);
+    }
+    meshwork_free(text);
+    return result;
+}
+
+static int run(const char *call, const char *key, const char *word, const char *last, size_t size) {
     void *value = NULL;
     int64_t sum;
     char digits[24];
@@ -63,6 +110,8 @@ static int run(const char *call, const char *key, const char *word, size_t size)
         if (!(result = CALL(get, key, &value, &size))) say(NULL, value, size);
     } else if (IS(get_counter)) {
         if (!(result = CALL(counter_get, key, &sum))) say(NULL, digits, sprintf(digits, "%" PRId64, sum));
+    } else if (leaf) {
+        result = run_on_leaf(call, key, word, last, size);
     } else {
         say(NULL, "!lacks", 6);
     }
@@ -71,7 +120,9 @@ static int run(const char *call, const char *key, const char *word, size_t size)
 }
 
 int main(int count, char **given) {
-    if (strcmp(given[1], "c") ? meshwork_leaf_open(given[2], given[3], NULL, &leaf)
+    meshwork_leaf_merge_function merge = {1, higher, NULL};
+    meshwork_leaf_config config = {.size = sizeof config, .merges = &merge, .merges_count = 1};
+    if (strcmp(given[1], "c") ? meshwork_leaf_start(given[2], given[3], &config, &leaf)
                               : meshwork_join(given[2], given[3], "c", "127.0.0.1:0", &node))
         return fprintf(stderr, "%s\n", meshwork_error()), 1;
     snprintf(fetched, sizeof fetched, "%s.fetched", given[2]);
@@ -85,7 +136,7 @@ int main(int count, char **given) {
             if (fread(words[count] = calloc(size + 1, 1), 1, size, stdin) != size) return 1;
         }
         if (count < 2) return 0;
-        int result = run(words[0], words[1], words[2], size);
+        int result = run(words[0], words[1], words[2], words[count - 1], size);
         if (result) say(NULL, line, sprintf(line, "!%d", result));
         while (count) free(words[--count]);
     }
