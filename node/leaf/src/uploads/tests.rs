@@ -191,6 +191,20 @@ fn held_and_refused_uploads_stay_and_let_others_pass() {
 }
 
 #[test]
+fn the_quota_of_the_ticket_pauses_all_uploads_and_keeps_their_order() {
+    let folder = tempfile::tempdir().unwrap();
+    let leaf = open(folder.path());
+    leaf.upload_bytes(PHOTO, b"1").unwrap();
+    leaf.upload_bytes(LOGS, b"22").unwrap();
+
+    connect(&leaf);
+    answer(&leaf, 0, FileAnswer::Throttled { wait_ms: 900 });
+    assert_eq!(answer(&leaf, 899, FileAnswer::Saved), None);
+    assert_eq!(leaf.shared.lock().device.uploads.poll_timeout(1), Some(900));
+    assert_eq!(offered(answer(&leaf, 900, FileAnswer::Saved)).bytes, 1);
+}
+
+#[test]
 fn an_old_member_gets_no_offer_and_is_named() {
     let folder = tempfile::tempdir().unwrap();
     let leaf = open(folder.path());

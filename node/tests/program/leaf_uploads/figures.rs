@@ -4,9 +4,8 @@ use std::fs::{self, File};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
+use std::thread;
 use std::time::{Duration, Instant};
-
-use meshwork_leaf::Leaf;
 
 use super::line::Line;
 use super::{camera, invite, noise, stored, three_members};
@@ -28,7 +27,7 @@ fn ten_cuts_cost_less_than_a_tenth_of_100_mb() {
 
 /// Returns the bytes in both directions. After each cut, the device may choose among three members.
 fn bytes_with_cuts(bytes: usize, cuts: u64) -> u64 {
-    let sites = three_members();
+    let sites = three_members(&[]);
     let step = bytes as u64 / (cuts + 1);
     let line = Arc::new(Line {
         cuts: Vec::from_iter((1..=cuts).rev().map(|it| it * step)).into(),
@@ -111,23 +110,32 @@ fn an_upload_of_1_gib_takes_less_than_4_mb_of_memory() {
 }
 
 fn measure_memory(ticket: &str) {
-    let (leaf, folder): (Leaf, _) = device(camera(), ticket);
+    let (leaf, folder) = device(camera(), ticket);
     let source = folder.path().join("source");
     File::create(&source).unwrap().set_len(1 << 30).unwrap();
     leaf.sync(PATIENCE).unwrap();
 
-    let before = memory("VmRSS:");
-    leaf.upload("photos/cam/film", &source).unwrap();
-    leaf.sync(90 * PATIENCE).unwrap();
+    let before = private_memory();
+    let mut peak = before;
+    thread::scope(|scope| {
+        let upload = scope.spawn(|| {
+            leaf.upload("photos/cam/film", &source).unwrap();
+            leaf.sync(90 * PATIENCE).unwrap();
+        });
+        while !upload.is_finished() {
+            peak = peak.max(private_memory());
+            thread::sleep(Duration::from_millis(5));
+        }
+    });
 
-    let further = memory("VmHWM:") - before;
-    println!("the peak of the memory was {further} bytes higher");
-    assert!(further < 4_000_000 && leaf.uploads().is_empty());
+    println!("the peak of the memory was {} bytes higher", peak - before);
+    assert!(peak - before < 4_000_000 && leaf.uploads().is_empty());
 }
 
-fn memory(field: &str) -> u64 {
+/// The system's own peak includes the code of this large program, which it maps and drops at will.
+fn private_memory() -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap();
-    let line = status.lines().find_map(|it| it.strip_prefix(field));
+    let line = status.lines().find_map(|it| it.strip_prefix("RssAnon:"));
     let kib = line.unwrap().trim_end_matches("kB").trim();
     kib.parse::<u64>().unwrap() * 1_024
 }

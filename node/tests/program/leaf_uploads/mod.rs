@@ -43,9 +43,10 @@ fn address_of(site: &Site) -> String {
     status["listen"][0].as_str().unwrap().to_owned()
 }
 
-fn three_members() -> [Site; 3] {
-    let one = Site::founded("one");
-    let [two, three] = ["two", "three"].map(|it| Site::joined(it, &one.invite()));
+fn three_members(options: &[&str]) -> [Site; 3] {
+    let one = Site::with(&[&["init", "--mesh", "home", "--name", "one"], options].concat());
+    let join = |name| Site::with(&[&["join", &one.invite(), "--name", name], options].concat());
+    let [two, three] = ["two", "three"].map(join);
     let sites = [one, two, three];
     eventually("all are there", || {
         sites.iter().all(|it| it.alive() == 3).then_some(())
@@ -203,7 +204,16 @@ fn an_upload_outlasts_restarts_of_its_device_and_a_crash_of_its_member() {
 
 #[test]
 fn a_confirmed_file_outlasts_the_member_that_has_received_it() {
-    let [mut one, two, _three] = three_members();
+    lose_the_receiver(three_members(&[]));
+}
+
+/// A server is a safe place itself, but the device also waits for the second copy.
+#[test]
+fn a_confirmed_file_outlasts_the_server_that_has_received_it() {
+    lose_the_receiver(three_members(&["--server"]));
+}
+
+fn lose_the_receiver([mut one, two, _three]: [Site; 3]) {
     let (leaf, _folder) = device(camera().address(address_of(&one)), &invite(&one, ""));
     for bytes in [10, 3_000_000] {
         leaf.upload_bytes(&format!("photos/cam/{bytes}"), &noise(bytes))
