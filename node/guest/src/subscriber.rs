@@ -1,11 +1,11 @@
-//! Formats the `tracing` events of Meshwork as lines, such as `node{name=a}: joined members=2`.
+//! Formats the `tracing` events of Meshwork as lines, such as `node{id=1e62}: joined members=2`.
 //!
 //! `tracing-subscriber` would do the same, but is too large for a small device.
 
 use std::cell::RefCell;
 use std::fmt::{Debug, Write};
 use std::ptr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
@@ -21,8 +21,9 @@ pub(crate) struct Forwarder;
 /// A span. Its id is the address of an `Arc`, of which each handle of the span owns one count.
 struct OpenSpan {
     metadata: &'static Metadata<'static>,
-    /// The names and fields of the span and its ancestors.
-    prefix: String,
+    parent: Option<Arc<OpenSpan>>,
+    /// A node records its id only after it has read its folder.
+    fields: Mutex<String>,
 }
 
 #[derive(Default)]
@@ -66,16 +67,21 @@ impl Subscriber for Forwarder {
             true => innermost(),
             false => span.parent().map(span_of),
         };
-        let outer = parent.as_ref().map_or("", |it| &it.prefix);
-        let metadata = span.metadata();
-        let prefix = format!("{outer}{}{{{}}}: ", metadata.name(), fields.others.trim());
+        let opened = OpenSpan {
+            metadata: span.metadata(),
+            parent,
+            fields: Mutex::new(fields.others),
+        };
 
-        let address = Arc::into_raw(Arc::new(OpenSpan { metadata, prefix }));
+        let address = Arc::into_raw(Arc::new(opened));
         Id::from_u64(address.expose_provenance() as u64)
     }
 
-    /// A prefix has only the fields with which its span was created.
-    fn record(&self, _: &Id, _: &Record<'_>) {}
+    fn record(&self, id: &Id, values: &Record<'_>) {
+        let mut fields = Fields::default();
+        values.record(&mut fields);
+        span_of(id).fields().push_str(&fields.others);
+    }
 
     fn record_follows_from(&self, _: &Id, _: &Id) {}
 
@@ -87,7 +93,7 @@ impl Subscriber for Forwarder {
             true => innermost(),
             false => event.parent().map(span_of),
         };
-        let prefix = parent.as_ref().map_or("", |it| &it.prefix);
+        let prefix = parent.map(|it| it.prefix()).unwrap_or_default();
         let line = format!("{prefix}{}{}", fields.message, fields.others);
 
         let metadata = event.metadata();
@@ -123,6 +129,23 @@ impl Subscriber for Forwarder {
             let id = Id::from_u64(Arc::as_ptr(&span).addr() as u64);
             Current::new(id, span.metadata)
         })
+    }
+}
+
+impl OpenSpan {
+    fn fields(&self) -> MutexGuard<'_, String> {
+        self.fields.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the names and fields of the span and its ancestors.
+    fn prefix(&self) -> String {
+        let outer = self
+            .parent
+            .as_ref()
+            .map(|it| it.prefix())
+            .unwrap_or_default();
+        let name = self.metadata.name();
+        format!("{outer}{name}{{{}}}: ", self.fields().trim())
     }
 }
 

@@ -5,7 +5,7 @@ use std::thread;
 
 use meshwork_guest::catch_panic;
 use meshwork_guest::log::{self, Level};
-use tracing::{Span, debug, info, info_span, warn};
+use tracing::{Span, debug, field, info, info_span, warn};
 
 #[test]
 fn the_log_has_the_events_and_panics_of_meshwork_with_their_spans() {
@@ -15,7 +15,8 @@ fn the_log_has_the_events_and_panics_of_meshwork_with_their_spans() {
     };
     log::forward_to(Level::WARN, Box::new(receive));
 
-    let node = info_span!(target: "meshwork_node", "node", name = %"a");
+    let node = info_span!(target: "meshwork_node", "node", name = field::Empty);
+    node.record("name", field::display("a"));
     let request = node.in_scope(|| {
         warn!(target: "meshwork_node", peers = 2, "split");
         info!(target: "meshwork_node", "above the level");
