@@ -221,14 +221,14 @@ impl LocalNode {
     }
 
     /// Whether all stores whose counter sums were removed by a deletion know of it, or are gone.
-    pub(crate) fn all_know(
+    pub(crate) fn no_sum_can_return(
         &self,
         partition: Partition,
         dots: &CausalContext,
         sums: &BTreeSet<ReplicaId>,
     ) -> bool {
         let replicas = self.holdings.placement().replicas(partition);
-        self.io.peers.all_know(replicas, dots, sums)
+        self.io.peers.no_sum_can_return(replicas, dots, sums)
     }
 
     /// Handles a peer's message that other nodes have held some of this node's partitions for a

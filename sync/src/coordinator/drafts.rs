@@ -200,7 +200,7 @@ fn finds_nothing(outcome: &Result<(), ApplyOp>, draft: &Draft<'_>) -> bool {
 }
 
 /// Returns the deadline that a write gives its key, in milliseconds since 1970, or `None` if the key
-/// does not expire.
+/// does not expire. Fails with [`WriteError::NoClock`] while this node cannot trust its clock.
 fn deadline_ms(
     write: &KeyChange,
     object: &Object,
@@ -215,8 +215,10 @@ fn deadline_ms(
         return Ok(None);
     };
 
-    // A device without a battery starts with an old time, by which the key would expire at once.
-    if write.level >= Level::One && node.io.awaits_clock() {
+    // A device without a battery starts with an old time, by which the key would expire at once. The
+    // write therefore waits for the clock of a new peer, unless its level promises to need no peer.
+    let may_wait_for_peers = write.level >= Level::One;
+    if may_wait_for_peers && node.io.awaits_clock() {
         return Err(WriteError::NoClock);
     }
 

@@ -77,7 +77,7 @@ impl SettledWrites {
         // A leaf may continue its sum at any time, and an earlier release would accept old copies.
         let may_go = peers.common.speaks(Terms::V5)
             && sums.iter().all(|it| peers.has_store(it))
-            && node.all_know(partition, &dots, &sums);
+            && node.no_sum_can_return(partition, &dots, &sums);
         may_go.then_some(())?;
         let mut earlier = CausalContext::new();
         for writer in dots.replicas().filter(|it| !peers.has_store(it)) {

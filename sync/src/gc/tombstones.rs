@@ -606,5 +606,5 @@ fn may_forget(
     let has_ended = |store| {
         node.io.peers.is_gone(&store) && !node.policies.is_lost(&store) && was_member(store)
     };
-    node.all_know(partition, dots, sums) && left.all(has_ended)
+    node.no_sum_can_return(partition, dots, sums) && left.all(has_ended)
 }

@@ -145,7 +145,7 @@ impl Peers {
 
     /// Whether each writer of a deleted sum is a replica, which knows of the deletion, or is gone.
     /// Any other writer may still add to its sum. `dots` are the deleted writes.
-    pub(crate) fn all_know(
+    pub(crate) fn no_sum_can_return(
         &self,
         replicas: &[NodeId],
         dots: &CausalContext,

@@ -16,7 +16,8 @@ pub(crate) struct Arrival<'a> {
 /// The way by which a delta has reached the merge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DeltaOrigin {
-    /// A client's operation, for which this store has just drawn the dots up to this counter.
+    /// An operation of a client or of the node itself, such as an expiry. This store has just drawn
+    /// its dots, up to this counter.
     Write { last_dot: u64 },
     /// A peer has sent the delta: from its outbox, as a hint, in anti-entropy, or as read repair.
     Push(NodeId),

@@ -122,7 +122,7 @@ fn delete_collected_writes<'a>(
     }
 
     let changes_nothing =
-        object.is_none() && is_known_deletion(arrival.key, &accepted.delta, collected, mesh);
+        object.is_none() && is_collectable_tombstone(arrival.key, &accepted.delta, collected, mesh);
     if !changes_nothing {
         return Some(accepted);
     }
@@ -182,7 +182,7 @@ fn is_pushed_by_non_replica(arrival: Arrival<'_>, mesh: &MeshView<'_>) -> bool {
 
 /// Whether a state is a tombstone that the replicas could collect again at once. The caller decides
 /// whether it is stored nevertheless.
-fn is_known_deletion(
+fn is_collectable_tombstone(
     key: &Key,
     state: &Object,
     collected: &CausalContext,
@@ -198,10 +198,10 @@ fn is_known_deletion(
     // A counter has one running sum for each writer. A writer that has missed the deletion would bring
     // its whole sum back with its next addition, so the tombstone has to stay for it.
     let replicas = mesh.holdings.replicas(&key.position());
-    was_collected
-        && mesh
-            .peers
-            .all_know(replicas, &deleted_dots, &counter_writers)
+    let peers = mesh.peers;
+    let no_sum_returns = peers.no_sum_can_return(replicas, &deleted_dots, &counter_writers);
+
+    was_collected && no_sum_returns
 }
 
 /// Whether the object already deletes a value that a peer pushes. That is normal for a late push, but

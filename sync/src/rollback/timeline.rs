@@ -1,5 +1,9 @@
 //! The positions that this store has had.
 //!
+//! A *run* lasts from one start of the node to the next. A *position* is the present tick of the store,
+//! with its latest runs. Peers keep the last position that they have seen, and *testify* by sending it
+//! back on each new connection.
+//!
 //! A copy hears no peer before that peer has testified, because connections do not survive a
 //! rollback. Two facts follow. The *tick*, which advances only with messages, stays behind that of
 //! the lost history. And all dots up to the latest message belong to both histories.
@@ -176,6 +180,7 @@ impl Timeline {
     }
 
     /// Judges this store by the position that a peer has witnessed. A fork comes with this position.
+    /// The verdict is unknown if the testimony is no position of this store.
     pub(crate) fn judge(&self, testimony: &[u8]) -> WriterVerdict<Milestone> {
         let Some(witnessed) = self.authentic(testimony) else {
             return WriterVerdict::Unknown(());
@@ -184,18 +189,26 @@ impl Timeline {
             return WriterVerdict::Unknown(());
         };
 
-        // A run ends where the next one begins. An unknown run must have ended before the oldest
-        // known one began.
-        let runs = &self.state.position.runs;
-        let known_at = runs.iter().position(|it| it.id == witnessed_run.id);
-        let next_run = runs.get(known_at.map_or(0, |at| at + 1));
-        let last_tick = next_run.map_or(self.tick(), |it| it.tick);
-
-        if witnessed.tick > last_tick {
+        // If the peer has seen a tick that this store never reached in that run, another copy of the
+        // store has continued the run.
+        if witnessed.tick > self.last_tick_of(witnessed_run) {
             WriterVerdict::Forked(witnessed)
         } else {
             WriterVerdict::Continues
         }
+    }
+
+    /// Returns the greatest tick that a run can have reached on the timeline of this store.
+    fn last_tick_of(&self, run: &TimelineRun) -> u64 {
+        let runs = &self.state.position.runs;
+        let next_run = match runs.iter().position(|it| it.id == run.id) {
+            Some(known_at) => runs.get(known_at + 1),
+            // An unknown run can belong to this store only if it is older than all known ones.
+            None => runs.first(),
+        };
+
+        // A run ends where the next one begins. The present run has no end yet.
+        next_run.map_or(self.tick(), |it| it.tick)
     }
 
     /// Decodes a position if a store with this identity has published it.

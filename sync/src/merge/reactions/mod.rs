@@ -37,7 +37,7 @@ pub(super) struct Reactions {
 
 impl Reactions {
     pub(super) fn before_join(arrival: Arrival<'_>, node: &mut LocalNode) -> Self {
-        keep_superseded_state(arrival, node);
+        keep_history_and_renewals(arrival, node);
         history::offer_file_version(arrival, node);
 
         Self {
@@ -71,14 +71,15 @@ impl Reactions {
     }
 }
 
-/// Offers the state before the join to the history.
-fn keep_superseded_state(arrival: Arrival<'_>, node: &mut LocalNode) {
+/// Offers the state before the join to the history, and saves the parts of a key that an expiry is
+/// about to delete although the key was [renewed](renewals).
+fn keep_history_and_renewals(arrival: Arrival<'_>, node: &mut LocalNode) {
     // If the delta is an expiry that deletes renewed parts, the history must not skip this state.
     let missed = MissedRenewal::find(arrival, node);
     let earlier = history::before_join(arrival, &missed, node);
 
-    // The report of lost parts tells the user whether the history has them.
-    missed.resolve(arrival.key, earlier, node);
+    // This comes last, because a report of the loss tells the user whether the history has the parts.
+    missed.rewrite_or_report(arrival.key, earlier, node);
 }
 
 /// Reports a change to the watchers, and to the parts above the merge.

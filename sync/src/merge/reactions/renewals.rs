@@ -67,7 +67,7 @@ impl MissedRenewal {
     }
 
     /// Writes the deleted parts again, or reports their loss.
-    pub(super) fn resolve(self, key: &Key, earlier: EarlierState, node: &mut LocalNode) {
+    pub(super) fn rewrite_or_report(self, key: &Key, earlier: EarlierState, node: &mut LocalNode) {
         let must_report = self.end_lost_renewal(key, earlier, node);
         let loss = || Output::LateRenewal {
             key: key.clone(),
@@ -85,18 +85,20 @@ impl MissedRenewal {
         }
     }
 
-    /// Stops waiting for the acknowledgement of a renewal that the delta may have defeated. Returns
-    /// whether the user has to learn of the loss.
+    /// Stops waiting for the acknowledgement of this node's renewal, if the delta may delete its parts.
+    /// Returns whether the user has to learn of the loss.
     fn end_lost_renewal(&self, key: &Key, earlier: EarlierState, node: &mut LocalNode) -> bool {
         if !self.may_lose_parts || !self.may_be_expiry(key, node) {
             return false;
         }
-        let was_unacknowledged = node.renewals.end(&key.position(), &mut node.io);
 
-        // A linked mesh acknowledges no renewal. Its deletion is reported only if the history has kept
-        // the state, which limits the rate of these reports.
+        // The first reason for a report: the renewal was late, so the replicas have expired the key.
+        let was_late = node.renewals.end(&key.position(), &mut node.io);
+
+        // The second reason: a linked mesh has deleted the key. It acknowledges no renewal, so each
+        // deletion would count. The history skips most states of a busy key, which limits the reports.
         let is_kept_for_linked_mesh = self.is_linked_deletion && earlier == EarlierState::Kept;
-        was_unacknowledged || is_kept_for_linked_mesh
+        was_late || is_kept_for_linked_mesh
     }
 
     /// Whether the delta may be an expiry, and not the deletion of a client.
