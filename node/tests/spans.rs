@@ -21,13 +21,25 @@ fn field<'a>(event: &'a Value, span: &str, name: &str) -> Option<&'a str> {
     spans.find(|it| it["name"] == span)?[name].as_str()
 }
 
+/// The driver's thread has another subscriber than this caller, and the node must survive that.
+async fn request_under_a_scoped_subscriber(mesh: &Mesh) {
+    let scoped = tracing_subscriber::fmt().with_env_filter("debug");
+    let _default = tracing::subscriber::set_default(scoped.with_writer(std::io::sink).finish());
+
+    let visits = mesh.namespace("scoped").unwrap().counter("visits");
+    for _ in 0..20 {
+        let add = visits.add(1).instrument(tracing::info_span!("scoped"));
+        add.await.unwrap();
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_event_names_its_node_and_each_request_its_caller() {
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("log");
     tracing_subscriber::fmt()
         .json()
-        .with_env_filter("meshwork=debug,spans=debug")
+        .with_env_filter("meshwork=debug,meshwork_spans=trace,spans=debug")
         .with_span_events(FmtSpan::CLOSE)
         .with_writer(File::create(&log).unwrap())
         .init();
@@ -44,6 +56,7 @@ async fn each_event_names_its_node_and_each_request_its_caller() {
     let put = async { notes.counter("visits").add(1).await.unwrap() };
     put.instrument(tracing::info_span!("checkout", order = "7"))
         .await;
+    request_under_a_scoped_subscriber(&second).await;
     tracing::info!("the nodes stop");
     let ids = [&first, &second].map(|mesh| mesh.id().to_string());
     second.stop().await;
@@ -68,7 +81,8 @@ async fn each_event_names_its_node_and_each_request_its_caller() {
     let mut named = BTreeSet::new();
     for event in &events {
         let target = event["target"].as_str().unwrap();
-        if target.starts_with("meshwork") && event["fields"]["message"] != "close" {
+        let is_of_span = target == "meshwork_spans";
+        if target.starts_with("meshwork") && !is_of_span {
             let spans = event["spans"].as_array().into_iter().flatten();
             let mut names = spans.map(|span| span["name"].as_str().unwrap());
             assert!(names.any(|it| it == "node" || it == "request"), "{event}");

@@ -11,9 +11,11 @@ pub use crate::platform::shell::{ShellArgument, shell_word};
 pub use crate::platform::sockets::limit_unsent;
 use crate::text::decode_text;
 
-/// Tasks and threads within the `tracing` span of their creator.
+/// Tasks and threads within the `tracing` span of their node.
 pub mod tasks {
-    pub use crate::tasks::{JoinSet, spawn, spawn_blocking, with_current_span};
+    pub use crate::tasks::{
+        JoinSet, SPAN_TARGET, current_node_span, spawn, spawn_blocking, with_node_span,
+    };
 }
 
 /// Reads a file with one item on each line. A missing file has no items.

@@ -1,4 +1,4 @@
-//! Starts tasks and threads within the `tracing` span of their creator.
+//! Starts tasks and threads within the `tracing` span of their node.
 //!
 //! Tokio does not pass a span on to a new task. A node therefore starts its work with these
 //! functions, so that each event carries the span of its node.
@@ -8,28 +8,43 @@ use std::ops::{Deref, DerefMut};
 use tokio::task::{AbortHandle, JoinHandle};
 use tracing::{Instrument, Span};
 
-/// Like [`tokio::spawn`], within the current span.
+/// The target of the spans of nodes and requests, so that a filter can select them apart from events.
+pub const SPAN_TARGET: &str = "meshwork_spans";
+
+/// Returns the current span if it is that of a node or of its request.
+///
+/// A task would keep any other span open for its whole life, such as that of the program's start.
+#[must_use]
+pub fn current_node_span() -> Span {
+    let current = Span::current();
+    match current.metadata() {
+        Some(about) if about.target() == SPAN_TARGET => current,
+        Some(_) | None => Span::none(),
+    }
+}
+
+/// Like [`tokio::spawn`], within the span of the node.
 pub fn spawn<F>(task: F) -> JoinHandle<F::Output>
 where
     F: Future<Output: Send + 'static> + Send + 'static,
 {
-    tokio::spawn(task.in_current_span())
+    tokio::spawn(task.instrument(current_node_span()))
 }
 
-/// Like [`tokio::task::spawn_blocking`], within the current span.
+/// Like [`tokio::task::spawn_blocking`], within the span of the node.
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
-    tokio::task::spawn_blocking(with_current_span(work))
+    tokio::task::spawn_blocking(with_node_span(work))
 }
 
-/// Binds the work of another thread to the current span.
-pub fn with_current_span<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
-    let span = Span::current();
+/// Binds the work of another thread to the span of the node.
+pub fn with_node_span<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
+    let span = current_node_span();
     move || span.in_scope(work)
 }
 
-/// A [`tokio::task::JoinSet`] that starts its tasks within the current span.
+/// A [`tokio::task::JoinSet`] that starts its tasks within the span of the node.
 #[derive(Debug)]
 pub struct JoinSet<T>(tokio::task::JoinSet<T>);
 
@@ -42,12 +57,12 @@ impl<T: Send + 'static> JoinSet<T> {
 
     /// Adds a task.
     pub fn spawn(&mut self, task: impl Future<Output = T> + Send + 'static) -> AbortHandle {
-        self.0.spawn(task.in_current_span())
+        self.0.spawn(task.instrument(current_node_span()))
     }
 
     /// Adds work that may wait for the disk.
     pub fn spawn_blocking(&mut self, work: impl FnOnce() -> T + Send + 'static) -> AbortHandle {
-        self.0.spawn_blocking(with_current_span(work))
+        self.0.spawn_blocking(with_node_span(work))
     }
 }
 

@@ -56,7 +56,7 @@ pub mod driver {
     pub use crate::driver::limits::shares::{PoolPermit, RefusePermit, SharedPool, SharedRate};
     pub use crate::driver::limits::{HOLDS_MAX, Limits, WorkFailed};
     pub use crate::driver::listeners::Listener;
-    pub use crate::driver::node_span::{NodeSpan, SPAN_TARGET};
+    pub use crate::driver::node_span::NodeSpan;
     pub use crate::driver::removing::Removal;
     pub use crate::driver::request_spans::RequestTrace;
     pub use crate::driver::unsettled::UnsettledReferences;

@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal};
 
-use meshwork_node::internals::driver::SPAN_TARGET;
+use meshwork_base::internals::tasks::SPAN_TARGET;
 use tracing_subscriber::EnvFilter;
 
 use super::exit::{Exit, Failure};

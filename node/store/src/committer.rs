@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::thread::{self, JoinHandle};
 
-use meshwork_base::internals::tasks::with_current_span;
+use meshwork_base::internals::tasks::with_node_span;
 use meshwork_cipher::Cipher;
 use meshwork_sync::{Batch, Change};
 
@@ -177,7 +177,7 @@ impl Committer {
         let shared = worker.shared();
         let thread = thread::Builder::new()
             .name("meshwork-store".into())
-            .spawn(with_current_span(move || worker.run()))?;
+            .spawn(with_node_span(move || worker.run()))?;
         Ok(Self {
             engine,
             queue,

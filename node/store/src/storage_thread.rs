@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use meshwork_base::internals::tasks::with_current_span;
+use meshwork_base::internals::tasks::with_node_span;
 use meshwork_cipher::Cipher;
 use meshwork_sync::{Batch, Change, Space};
 
@@ -245,7 +245,7 @@ impl Worker {
                     }
                 };
                 let thread = thread::Builder::new().name("meshwork-merge".into());
-                self.merging = thread.spawn(with_current_span(merge)).ok();
+                self.merging = thread.spawn(with_node_span(merge)).ok();
             }
             Ok(Settled::Writes) => self.lull.go_on(),
             Ok(Settled::Rests) => (self.lull.steps, self.lull.frees) = (0, false),

@@ -11,7 +11,7 @@ use meshwork_membership::NodeId;
 use meshwork_protocol::Output;
 use meshwork_sync::{Exchange, Key, Message, Output as Replicated, RequestId};
 
-use super::node_span::{OpenRequests, request_span};
+use super::node_span::{OpenRequests, RequestSpan};
 use super::{NodeRequest, Running};
 use crate::spans::{self, OpenSpan, SpanContext, SpanSide, SpanSink};
 
@@ -27,7 +27,7 @@ pub(super) struct RequestSpans {
 #[derive(Debug)]
 pub struct RequestTrace {
     pub(super) context: Option<SpanContext>,
-    pub(super) span: tracing::Span,
+    pub(super) span: RequestSpan,
 }
 
 impl RequestTrace {
@@ -36,7 +36,7 @@ impl RequestTrace {
         let (name, key) = describe(request);
         Self {
             context: running.spans.as_ref().and_then(|_| spans::current()),
-            span: request_span(running.id, name, key),
+            span: RequestSpan::begin(running.id, name, key),
         }
     }
 }
@@ -104,7 +104,7 @@ impl RequestSpans {
     }
 
     /// Keeps the `tracing` span of a request open until its answer.
-    pub(super) fn hold(&mut self, id: RequestId, span: tracing::Span) {
+    pub(super) fn hold(&mut self, id: RequestId, span: RequestSpan) {
         self.open.insert(id, span);
     }
 

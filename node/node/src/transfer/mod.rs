@@ -55,7 +55,7 @@ use futures::future::join_all;
 use links::HolderLink;
 use loans::ContentLoans;
 use members::{ContentTier, KnownMembers};
-use meshwork_base::internals::tasks::{JoinSet, spawn};
+use meshwork_base::internals::tasks::{JoinSet, current_node_span, spawn};
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::blocking;
 use meshwork_membership::{MemberRole, NodeId};
@@ -192,7 +192,7 @@ impl Contents {
             uploads,
             loans,
             net,
-            span: tracing::Span::current(),
+            span: current_node_span(),
             fetches: Locked::default(),
             slots: Arc::new(Semaphore::new(FETCHES_MAX)),
             reuses: Semaphore::new(REUSES_MAX),
