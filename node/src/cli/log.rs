@@ -28,13 +28,16 @@ Examples:
   meshwork log append orders/7 '{\"paid\": 12}' --expires 90d
   meshwork log read orders/7
   meshwork log read orders/7 --from CURSOR --follow --json
-  meshwork log consume readings/ --as collectors/billing --follow --json")]
+  meshwork log consume readings/ --as collectors/billing --follow --json -- ./load.sh")]
 pub(crate) enum LogCommand {
     /// Append an entry to a stream, and print its id
     Append(AppendArgs),
     /// Print the entries of a stream
     Read(EntriesArgs),
     /// Print the new entries of all streams under a prefix, and remember them in the mesh
+    ///
+    /// Printed entries count as processed. To lose none if their receiver fails, name the receiver
+    /// after `--`.
     Consume(super::consume::ConsumeArgs),
 }
 
@@ -90,7 +93,7 @@ pub(crate) fn run(folder: &Path, command: &LogCommand) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
     match command {
         LogCommand::Append(args) => append(&door, args),
-        LogCommand::Consume(args) => super::consume::run(&door, args),
+        LogCommand::Consume(args) => super::consume::run(folder, args),
         LogCommand::Read(args) => {
             let printer = EntryPrinter {
                 door,

@@ -47,3 +47,41 @@ fn a_follower_prints_each_new_entry() {
     follow.kill().unwrap();
     follow.wait().unwrap();
 }
+
+#[test]
+fn a_consumer_confirms_a_batch_only_if_its_program_succeeds() {
+    let site = Site::founded("one");
+    site.ok(&["log", "append", "orders/7", "{\"paid\":\n12}"]);
+    let consume = [
+        "log", "consume", "orders/", "--as", "jobs/a", "--json", "--",
+    ];
+
+    site.refuses(&[&consume[..], &["false"]].concat(), 1, "not confirmed");
+    let line = site.ok(&[&consume[..], &["cat"]].concat());
+    assert_eq!(line.lines().count(), 1);
+    assert_eq!(line.parse::<Json>().unwrap()["value"], json!({"paid": 12}));
+    assert_eq!(site.ok(&[&consume[..], &["cat"]].concat()), "");
+}
+
+#[test]
+fn a_following_consumer_outlasts_a_crash_of_its_node() {
+    let mut site = Site::founded("one");
+    let mut follow = site.command(&["log", "consume", "orders/", "--as", "jobs/a", "--follow"]);
+    let mut follow = follow.stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(follow.stdout.take().unwrap()).lines();
+
+    site.ok(&["log", "append", "orders/7", "\"before\""]);
+    assert!(lines.next().unwrap().unwrap().ends_with("\"before\""));
+    site.kill();
+    site.up();
+    site.ok(&["log", "append", "orders/7", "\"after\""]);
+
+    // The crash may have prevented the first confirmation.
+    assert!(
+        lines
+            .take(2)
+            .any(|line| line.unwrap().ends_with("\"after\""))
+    );
+    follow.kill().unwrap();
+    follow.wait().unwrap();
+}

@@ -1,11 +1,14 @@
 //! `/v1/consumers`: readers of logs whose position is stored in the mesh.
 
+use std::time::Duration;
+
 use axum::Extension;
 use meshwork_node::internals::access::{Access, check_node};
 use meshwork_node::internals::event_log::{PAGE_MAX, log_consumer};
-use meshwork_node::{BatchReceipt, LogConsumer, Mesh, Options};
+use meshwork_node::{BatchReceipt, ConsumedBatch, LogConsumer, LogError, Mesh, Options};
 use meshwork_sync::{Grant, Key, Prefix, Right};
 use serde::Deserialize;
+use tokio::time::timeout;
 
 use super::request::options;
 use super::watch::parse;
@@ -22,6 +25,9 @@ pub(super) struct ConsumerQuery {
     /// The largest number of entries.
     #[cfg_attr(test, schemars(range(min = 1, max = PAGE_MAX), extend("default" = PAGE_MAX)))]
     limit: Option<usize>,
+    /// The time for which the node waits for an entry if there is none.
+    #[cfg_attr(test, schemars(range(max = WAIT_MS_MAX)))]
+    wait_ms: Option<u64>,
     level: Option<String>,
     timeout_ms: Option<u64>,
 }
@@ -42,6 +48,8 @@ pub(super) struct Confirmation {
     /// The `receipt` of the answer that had the entries.
     receipt: String,
 }
+
+const WAIT_MS_MAX: u64 = 60_000;
 
 pub(super) async fn read(
     door: Door,
@@ -64,7 +72,8 @@ pub(super) async fn read(
     let options = options(asked.level.as_deref(), asked.timeout_ms)?;
     let consumer = consumer(&door.mesh, name, logs, options)?;
     let consumer = consumer.limit(asked.limit.unwrap_or(PAGE_MAX));
-    let batch = consumer.read().await?;
+    let wait = Duration::from_millis(asked.wait_ms.unwrap_or(0).min(WAIT_MS_MAX));
+    let batch = next_batch(consumer, wait).await?;
 
     let entries = batch.entries.into_iter();
     let entries = entries.map(|(log, entry)| UnconfirmedEntry {
@@ -80,6 +89,16 @@ pub(super) async fn read(
         more: batch.more,
         missing: batch.missing,
     }))
+}
+
+/// The first read has no deadline, because a scan that is always cut short would never end.
+async fn next_batch(mut consumer: LogConsumer, wait: Duration) -> Result<ConsumedBatch, LogError> {
+    let batch = consumer.read().await?;
+    if wait.is_zero() || batch.more || !batch.entries.is_empty() {
+        return Ok(batch);
+    }
+
+    timeout(wait, consumer.next()).await.unwrap_or(Ok(batch))
 }
 
 pub(super) async fn confirm(

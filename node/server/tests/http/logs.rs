@@ -124,6 +124,14 @@ async fn a_consumer_repeats_a_batch_until_it_is_confirmed() {
     assert_eq!(second["entries"].as_array().unwrap().len(), 1);
     assert_eq!(second["entries"][0]["value"], 1);
 
+    let waiting = home.read("/v1/consumers/collectors/a?prefix=later/&wait_ms=60000");
+    let append = async {
+        let nothing = "/v1/consumers/collectors/a?prefix=later/&wait_ms=50";
+        assert_eq!(home.read(nothing).await["entries"], json!([]));
+        home.change("/v1/logs/later/a", "4").await
+    };
+    assert_eq!(tokio::join!(waiting, append).0["entries"][0]["value"], 4);
+
     home.refuses(&[
         (
             "POST /v1/consumers/collectors/a",

@@ -375,3 +375,25 @@ fn the_marks_of_a_consumer_expire_after_their_last_entry() {
         );
     });
 }
+
+#[test]
+fn a_consumer_continues_on_a_member_that_starts_alone() {
+    simulate(12, None, |mut writers| async move {
+        let mut consumed = Vec::new();
+        writers.append(5).await;
+        writers.heal().await;
+        consume(&writers.world, 1, &mut consumed).await;
+        writers.append(5).await;
+        writers.heal().await;
+
+        writers.world.kill(1);
+        writers.world.kill(2);
+        writers.restart(0).await;
+        for _ in 0..2 {
+            consume(&writers.world, 0, &mut consumed).await;
+        }
+
+        consumed.sort();
+        assert!(consumed.iter().eq(writers.oracle.keys()));
+    });
+}

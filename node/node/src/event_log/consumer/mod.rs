@@ -274,7 +274,12 @@ impl LogConsumer {
     async fn read_own(&self, name: &str) -> Result<Object, LogError> {
         let key = self.own_key(name)?;
         let reader = EntryReader::new(&self.mesh, self.options);
-        Ok(reader.read(&key, usize::MAX).await?.object)
+        match reader.read(&key, usize::MAX).await {
+            // Without the replicas, a key that this node lacks counts as absent. At worst, the
+            // consumer then gets an entry again.
+            Err(RequestError::Refused(ReadError::NotHere)) => Ok(Object::new()),
+            found => Ok(found?.object),
+        }
     }
 
     /// The lifetime of the namespace does not apply, because a mark must outlive its entry.

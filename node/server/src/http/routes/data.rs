@@ -126,7 +126,7 @@ routes! {
     ///
     /// The key names the consumer, whose position is stored under it. The request needs the rights
     /// to write this key and to read the `prefix`. Each request returns the same entries until they
-    /// are confirmed. To wait for further entries, watch the prefix.
+    /// are confirmed.
     GET "/v1/consumers/{namespace}/{name}" => consumers::read, Keys, Key(Write), About::default()
         .query::<consumers::ConsumerQuery>()
         .answer::<UnconfirmedEntries>("One batch of entries.").fails(&[409, 504, 507]);
