@@ -6,6 +6,7 @@ MESHWORK names the program.
 from __future__ import annotations
 
 import os
+import shlex
 import signal
 import subprocess
 import sys
@@ -15,9 +16,19 @@ import unittest
 from contextlib import ExitStack
 from pathlib import Path
 
-from member import PATIENCE_S, Member
+from member import PATIENCE_S, Member, until
 
 EXAMPLES = Path(__file__).resolve().parents[3] / "examples"
+# Replaces the camera. It writes a photo of 1 MB to its last argument, and a copy to the folder `taken`.
+CAPTURE = """
+import os, pathlib, shutil, sys
+pathlib.Path(sys.argv[1]).write_bytes(os.urandom(1_000_000))
+shutil.copy(sys.argv[1], "taken")
+"""
+
+
+def photos(folder: Path) -> dict[str, bytes]:
+    return {it.name: it.read_bytes() for it in folder.glob("*.jpg")}
 
 
 class Examples(unittest.TestCase):
@@ -49,6 +60,22 @@ class Examples(unittest.TestCase):
         self.assertTrue(rest.endswith("KeyboardInterrupt\n"), rest)
         [key] = [it for it in self.member.run("ls", "fleet/").split() if it.endswith("/door-openings")]
         self.assertEqual(self.member.readings(f"readings/{key.split('/')[1]}/door"), [{"open": True}])
+
+    def test_the_photos_of_the_camera_arrive_in_a_synced_folder(self) -> None:
+        for name in ("taken", "Photos"):
+            (self.folder / name).mkdir()
+        ticket = self.member.invite("--write", "photos/{name}/", "--quota", "1GB")
+        self.member.run("folder", "sync", self.folder / "Photos", "photos/")
+
+        options = ["--name", "garden", "--every", "0", "--count", "3", "--capture", shlex.join([sys.executable, "-c", CAPTURE])]
+        command = [sys.executable, str(EXAMPLES / "camera.py"), ticket, *options]
+        ran = subprocess.run(command, cwd=self.folder, capture_output=True, text=True, timeout=2 * PATIENCE_S, check=False)
+        self.assertEqual(ran.returncode, 0, ran.stderr)
+        self.assertNotIn("remaining photos", ran.stderr)
+
+        taken = photos(self.folder / "taken")
+        self.assertEqual(len(taken), 3)
+        until("the folder has all photos", lambda: photos(self.folder / "Photos/garden") == taken)
 
 
 if __name__ == "__main__":

@@ -290,7 +290,7 @@ class Files(Case):
         self.assertRaises(ml.NoFileError, leaf.download, "config/missing", self.folder / "next")
         self.assertRaises(ml.NotDownloadedError, self.offline("offline").download, "config/firmware", self.folder / "a", patience=0)
 
-    def test_uploads_wait_on_the_device_up_to_their_limit(self) -> None:
+    def test_uploads_wait_on_the_device_up_to_their_limit_and_then_arrive(self) -> None:
         (self.folder / "photo").write_bytes(bytes(300_000))
         with self.offline(uploads_bytes=500_000) as leaf:
             leaf.upload("shared/photos/a", self.folder / "photo")
@@ -302,6 +302,13 @@ class Files(Case):
         self.assertEqual([(it.key, it.bytes, it.sent_bytes) for it in leaf.uploads()], [("shared/photos/a", 300_000, 0), ("shared/photos/b", 2, 0)])
         self.assertEqual([leaf.cancel_upload("shared/photos/a") for _ in range(2)], [True, False])
         self.assertEqual(leaf.status().uploads_waiting, 1)
+        leaf.close()
+
+        leaf = self.open()
+        leaf.sync(PATIENCE_S)
+        self.assertEqual(leaf.uploads(), [])
+        self.open("reader").download("shared/photos/b", self.folder / "b")
+        self.assertEqual((self.folder / "b").read_bytes(), b"\0b")
 
 
 class Waits(Case):
