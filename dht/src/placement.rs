@@ -24,7 +24,7 @@ use std::sync::{Arc, Weak};
 use meshwork_membership::NodeId;
 
 use crate::distance::Distances;
-use crate::{Partition, Partitions, View};
+use crate::{Partition, Partitions, Seat, View};
 
 /// The replica sets of all partitions under one [`View`].
 ///
@@ -40,7 +40,8 @@ use crate::{Partition, Partitions, View};
 ///   it held move.
 ///
 /// Computing a placement takes `O(4096 n)` time: 5 ms for 50 nodes, and 80 ms for 1,000 nodes in 20
-/// zones (release build). It needs 128 KiB of memory for each replica.
+/// zones (release build). If there are as many [servers](Self::with_servers) as replicas, `n` counts
+/// only these. It needs 128 KiB of memory for each replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placement {
     digest: [u8; 32],
@@ -49,7 +50,9 @@ pub struct Placement {
     width: usize,
     /// The replica sets of all partitions, `width` nodes each.
     replicas: Vec<NodeId>,
-    /// Every node of the view with its partitions.
+    /// Every node of the view, in ascending order.
+    nodes: Vec<NodeId>,
+    /// The partitions of the nodes that can be replicas.
     holdings: BTreeMap<NodeId, Held>,
     /// The nodes that rank before all others.
     servers: BTreeSet<NodeId>,
@@ -83,22 +86,33 @@ impl Placement {
         servers: &BTreeSet<NodeId>,
         replication_factor: usize,
     ) -> Self {
-        let mut candidates = Candidates::of(view, servers);
+        let digest = digest(view, servers, replication_factor);
+        Self::compute(view, servers, replication_factor, digest)
+    }
+
+    fn compute(
+        view: &View,
+        servers: &BTreeSet<NodeId>,
+        replication_factor: usize,
+        digest: [u8; 32],
+    ) -> Self {
+        let servers = BTreeSet::from_iter(seated(view, servers));
+        let mut candidates = Candidates::of(view, &servers, replication_factor);
         let width = replication_factor.min(candidates.nodes.len());
         let mut replicas = Vec::with_capacity(width * Partition::COUNT);
         let mut held = vec![Held::default(); candidates.nodes.len()];
         if let Some(width) = NonZeroUsize::new(width) {
             candidates.choose_all(width, &mut replicas, &mut held);
         }
-        let idle = view.nodes.keys().map(|node| (*node, Held::default()));
-        let mut holdings: BTreeMap<NodeId, Held> = idle.collect();
-        holdings.extend(candidates.nodes.into_iter().zip(held));
+
+        let holdings = candidates.nodes.into_iter().zip(held);
         Self {
-            digest: digest(view, servers, replication_factor),
-            servers: seated(view, servers).collect(),
+            digest,
+            servers,
+            nodes: view.nodes.keys().copied().collect(),
             width,
             replicas,
-            holdings,
+            holdings: holdings.collect(),
         }
     }
 
@@ -125,7 +139,7 @@ impl Placement {
             if let Some(placement) = known.and_then(|(_, placement)| placement.upgrade()) {
                 return placement;
             }
-            let placement = Arc::new(Self::with_servers(view, servers, replication_factor));
+            let placement = Arc::new(Self::compute(view, servers, replication_factor, digest));
             in_use.push((digest, Arc::downgrade(&placement)));
             placement
         })
@@ -171,7 +185,7 @@ impl Placement {
 
     /// Returns every node of the view in ascending order, including nodes without partitions.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.holdings.keys().copied()
+        self.nodes.iter().copied()
     }
 
     /// Returns the servers that are in the view with a weight above 0.
@@ -183,7 +197,7 @@ impl Placement {
     /// Returns whether a node is in the view.
     #[must_use]
     pub fn knows(&self, node: NodeId) -> bool {
-        self.holdings.contains_key(&node)
+        self.nodes.binary_search(&node).is_ok()
     }
 
     /// Returns a digest, which is equal on two nodes exactly if their views, servers and
@@ -222,12 +236,21 @@ enum Tier {
 }
 
 impl Candidates {
-    fn of(view: &View, servers: &BTreeSet<NodeId>) -> Self {
+    /// All `servers` must have a weight above 0 in the view.
+    fn of(view: &View, servers: &BTreeSet<NodeId>, replication_factor: usize) -> Self {
         let tier = |node| match servers.contains(node) {
             true => Tier::Server,
             false => Tier::Other,
         };
-        let seated = || view.nodes.iter().filter(|(_, seat)| seat.weight > 0);
+
+        // Servers rank before all other nodes, so no other node can win a place if they are enough.
+        let servers_suffice = servers.len() >= replication_factor;
+        let can_win = |(node, seat): &(&NodeId, &Seat)| {
+            seat.weight > 0 && (!servers_suffice || servers.contains(*node))
+        };
+        let ranked = Vec::from_iter(view.nodes.iter().filter(can_win));
+        let seated = || ranked.iter().copied();
+
         let mut numbers: BTreeMap<(Tier, &str), usize> = seated()
             .map(|(node, seat)| ((tier(node), seat.zone.as_str()), 0))
             .collect();

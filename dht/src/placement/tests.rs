@@ -269,3 +269,28 @@ fn servers_rank_first_and_a_new_server_moves_only_the_partitions_that_it_gains()
         "it is the only server of its zone"
     );
 }
+
+#[test]
+fn leaving_out_the_nodes_behind_enough_servers_changes_no_replica_set() {
+    let id = |n: u8| NodeId::from_bytes([n; 32]);
+    let seat = |n: u8| {
+        (
+            id(n),
+            Seat::new(format!("zone {}", n % 5), u16::from(n % 7)),
+        )
+    };
+    let view: View = (0..30).map(seat).collect();
+
+    for (servers, factor) in [(3, 2), (4, 3), (9, 3), (9, 5)] {
+        let servers = BTreeSet::from_iter(seated(&view, &(0..servers).map(id).collect()));
+        let placement = Placement::with_servers(&view, &servers, factor);
+
+        let mut all = Candidates::of(&view, &servers, usize::MAX);
+        let mut replicas = Vec::new();
+        all.choose_all(NonZeroUsize::new(factor).unwrap(), &mut replicas, &mut []);
+
+        assert_eq!(placement.holdings.len(), servers.len());
+        assert!(all.nodes.len() > 20 && placement.replicas == replicas);
+        assert!(placement.nodes().eq(view.nodes.keys().copied()));
+    }
+}
