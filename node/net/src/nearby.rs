@@ -40,12 +40,10 @@ struct Ear {
 impl NetDriver {
     /// Starts announcements for a new listening address.
     pub(super) fn listen_nearby(&mut self, address: SocketAddr) {
-        // A link-local address is useless without its interface.
-        let is_of_link = match address.ip() {
-            IpAddr::V4(ip) => ip.is_link_local(),
-            IpAddr::V6(ip) => ip.is_unicast_link_local(),
-        };
-        if !self.shared.limits.nearby || address.ip().is_loopback() || is_of_link {
+        // Two laptops on a cable have only link-local addresses. One of IPv6 is useless without the
+        // name of its interface, which an address of libp2p lacks.
+        let needs_interface = matches!(address.ip(), IpAddr::V6(ip) if ip.is_unicast_link_local());
+        if !self.shared.limits.nearby || address.ip().is_loopback() || needs_interface {
             return;
         }
         let ear = Ear {

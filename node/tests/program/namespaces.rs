@@ -49,6 +49,15 @@ fn a_cable_that_was_pulled_and_plugged_in_again_leaves_no_trace() {
 
 #[test]
 fn machines_that_come_back_in_another_network_find_each_other() {
+    meet_again_in("10.78.5");
+}
+
+#[test]
+fn machines_on_a_cable_find_each_other_with_link_local_addresses() {
+    meet_again_in("169.254.5");
+}
+
+fn meet_again_in(network: &str) {
     let Some(bridge) = Bridge::build(2) else {
         return;
     };
@@ -60,7 +69,7 @@ fn machines_that_come_back_in_another_network_find_each_other() {
     eventually("both see each other", || together(&machines));
     for (n, site) in machines.iter_mut().enumerate() {
         site.stop();
-        bridge.move_to(n, &format!("10.78.5.{}", 20 + n));
+        bridge.move_to(n, &format!("{network}.{}", 20 + n));
     }
     for site in &mut machines {
         site.up();
