@@ -145,7 +145,7 @@ struct LimitLeavesArgs {
     /// Allow reading keys that begin with this; can be repeated
     #[arg(long, group = "terms", value_parser = keys, value_name = "KEYS")]
     read: Vec<String>,
-    /// Allow appending to logs that begin with this; can be repeated
+    /// Allow adding readings and new files to keys that begin with this; can be repeated
     #[arg(long, group = "terms", value_parser = keys, value_name = "KEYS")]
     append: Vec<String>,
     /// Replace the limited members that serve the leaves; can be repeated

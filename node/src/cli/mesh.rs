@@ -59,7 +59,7 @@ pub(crate) struct InviteArgs {
     /// For small devices that are no members: see `meshwork leaves --help`
     #[arg(long, conflicts_with = "ephemeral")]
     leaf: bool,
-    /// Let each leaf append readings to logs that begin with this; can be repeated
+    /// Let each leaf add readings and new files to keys that begin with this; can be repeated
     #[arg(long, requires = "leaf", value_parser = keys, value_name = "KEYS")]
     append: Vec<String>,
     /// Let this limited member serve the leaves, also without its uplink; can be repeated

@@ -66,8 +66,9 @@ pub enum FileAnswer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum UploadRefusal {
-    /// The rights of the leaf have changed, or the key was erased.
-    #[error("this leaf may no longer write the key")]
+    /// The rights of the leaf have changed, the key was erased, or it has another file, which a right
+    /// to append cannot replace.
+    #[error("this leaf may no longer write the key, or may not replace its file")]
     NotAllowed,
     /// The key has another kind of value, or its namespace takes no files.
     #[error("the key or its namespace takes no file: delete its value, or choose another key")]

@@ -78,6 +78,16 @@ pub fn may_append(grants: &[Grant], id: LeafId, stream: &Key) -> bool {
     leaf_may(grants, id, Right::Append, &EntryId::prefix_of(stream))
 }
 
+/// Whether a leaf may upload a file. With only the right to append, it may add a file, but not replace
+/// one, and not take a name that belongs to a log.
+pub fn may_upload(grants: &[Grant], id: LeafId, key: &Key) -> bool {
+    let separator = EntryId::SEPARATOR.as_bytes();
+    let is_of_log = key.name().windows(2).any(|it| it == separator);
+    let may_add = !is_of_log && leaf_may(grants, id, Right::Append, &key.into());
+
+    may_add || may_write(grants, id, key)
+}
+
 /// A leaf has the rights of a token with its expanded grants, and no grant for all keys.
 fn leaf_may(grants: &[Grant], id: LeafId, wanted: Right, keys: &Prefix) -> bool {
     grants.iter().any(|grant| {

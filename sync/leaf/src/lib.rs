@@ -91,6 +91,7 @@ pub mod internals {
         FileAnswer, FileRequest, MemberCapabilities, OfferedFile, REPLACED_VERSIONS_MAX,
         UPLOAD_PIECE_BYTES_MAX,
     };
+    pub use crate::identity::may_upload;
     pub use crate::ledger::DotLedger;
     pub use crate::message::{appended, encode_short};
     pub use crate::origin::WriteOrigin;

@@ -40,7 +40,7 @@ pub enum Right {
     Admin,
     /// A right that a later release has introduced. It allows nothing on this node.
     Other(u8),
-    /// Append to logs without reading them. Only leaves can use this right.
+    /// Append to logs and add files, without reading them. Only leaves can use this right.
     Append,
     /// Replicate keys into another mesh. A token with this right can do nothing else.
     Link,

@@ -5,8 +5,9 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::sync::PoisonError;
 
+use meshwork_leaf_core::UploadRefusal;
+use meshwork_leaf_core::internals::may_upload;
 use meshwork_leaf_core::internals::{OfferedFile, REPLACED_VERSIONS_MAX};
-use meshwork_leaf_core::{UploadRefusal, may_write};
 use meshwork_sync::Key;
 use meshwork_sync::internals::file_body;
 
@@ -140,7 +141,7 @@ fn describe(state: &State, key: &str, id: u64) -> Result<SpoolHeader, LeafError>
     let author = replica.identity().id;
     let text = Place::default().join(key).resolve(state)?;
     let key = Key::parse(&text)?;
-    if !may_write(replica.grants(), author, &key) {
+    if !may_upload(replica.grants(), author, &key) {
         return Err(LeafError::NotAllowed(text));
     }
 

@@ -9,7 +9,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use meshwork_crdt::Object;
-use meshwork_leaf_core::internals::{FileAnswer, FileRequest, OfferedFile, UPLOAD_PIECE_BYTES_MAX};
+use meshwork_leaf_core::internals::{
+    FileAnswer, FileRequest, OfferedFile, UPLOAD_PIECE_BYTES_MAX, may_upload,
+};
 use meshwork_leaf_core::{Allowance, LeafId, UploadRefusal, encode, may_write};
 use meshwork_sync::{Grant, Key, Level, ReadError, StoreFailure, WriteError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -107,6 +109,7 @@ impl FileReceiver {
             return Ok(FileAnswer::Interrupted);
         };
         let replaces = self.replaced_by(&file, &record).await.map_err(failed)?;
+        let replaces = replaces.ok_or(FileAnswer::Refused(UploadRefusal::NotAllowed))?;
         let (upload, begun) = self.resume(&file).await.map_err(failed)?;
         let open = slot.insert(OpenTransfer {
             file,
@@ -147,7 +150,7 @@ impl FileReceiver {
     }
 
     fn check_right(&self, key: &Key) -> OrAnswer<()> {
-        match may_write(&self.grants, self.id, key) {
+        match may_upload(&self.grants, self.id, key) {
             true => Ok(()),
             false => Err(FileAnswer::Refused(UploadRefusal::NotAllowed)),
         }
@@ -158,12 +161,13 @@ impl FileReceiver {
         FileEntry::new(self.writer.clone(), key.clone(), options)
     }
 
-    /// Returns the versions that the device has seen or written. Refuses a key that takes no file.
+    /// Returns the versions that the device has seen or written, or `None` if it may not replace the
+    /// present file. Refuses a key that takes no file.
     async fn replaced_by(
         &self,
         file: &OfferedFile,
         record: &FileRecord,
-    ) -> Result<Vec<[u8; 32]>, FileError> {
+    ) -> Result<Option<Vec<[u8; 32]>>, FileError> {
         let entry = self.entry(&file.key);
         entry.check(&FileRule::None, 0).await?;
         entry.check_quota(file.bytes).await?;
@@ -178,11 +182,15 @@ impl FileReceiver {
         }
 
         let roots = versions.iter().map(|it| it.root);
+        if !may_write(&self.grants, self.id, &file.key) {
+            // A right to append replaces nothing. The same content stems from an interrupted attempt.
+            let is_new = roots.into_iter().all(|it| it == file.root);
+            return Ok(is_new.then(|| vec![file.root]));
+        }
+
         let own = roots.filter(|it| record.has_written(it));
-        Ok(own
-            .chain([file.root])
-            .chain(file.replaces.clone())
-            .collect())
+        let replaced = own.chain([file.root]).chain(file.replaces.clone());
+        Ok(Some(replaced.collect()))
     }
 
     /// Opens the upload of a content, and returns the number of its bytes that this node has.

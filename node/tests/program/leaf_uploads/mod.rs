@@ -235,7 +235,7 @@ fn a_refused_upload_stays_names_its_reason_and_arrives_when_it_may() {
     let ticket = invite(&site, "");
     let (leaf, folder) = device(camera(), &ticket);
     let key = "photos/cam/a";
-    let forbidden = leaf.upload_bytes("readings/cam/a", b"");
+    let forbidden = leaf.upload_bytes("readings/other/a", b"");
     assert!(matches!(forbidden, Err(LeafError::NotAllowed(_))));
 
     does(&site, "incr photos/cam/a");
@@ -401,4 +401,26 @@ fn copies_of_a_card_that_only_upload_get_keys_of_their_own() {
     });
     let photos = cameras.map(|it| stored(&site, &format!("photos/{}/a", it.id())));
     assert_eq!(photos, [Some(noise(1)), Some(noise(2))]);
+}
+
+#[test]
+fn a_right_to_append_adds_files_that_never_return_to_the_device() {
+    let site = Site::founded("hub");
+    let (leaf, _folder) = device(camera(), &invite(&site, ""));
+    let long = noise(200_000);
+
+    leaf.upload_bytes("readings/{name}/short", b"first")
+        .unwrap();
+    leaf.upload_bytes("readings/{name}/long", &long).unwrap();
+    leaf.sync(PATIENCE).unwrap();
+    assert_eq!(stored(&site, "readings/cam/long"), Some(long));
+    assert!(leaf.keys("readings/").unwrap_or_default().is_empty());
+
+    let in_log = leaf.upload_bytes("readings/{name}/air/@0000000.bundle", b"");
+    assert!(matches!(in_log, Err(LeafError::NotAllowed(_))));
+
+    leaf.upload_bytes("readings/{name}/short", b"second")
+        .unwrap();
+    assert_eq!(refusal(&leaf).1, UploadRefusal::NotAllowed);
+    assert_eq!(stored(&site, "readings/cam/short").unwrap(), b"first");
 }
