@@ -2,7 +2,7 @@
 
 On a member of the mesh:
 
-    meshwork invite --leaf --write 'photos/{name}/' --quota 1GB
+    meshwork invite --leaf --append 'photos/{name}/' --quota 1GB
     meshwork folder sync ~/Photos photos/
 
 On the device, with the wheel `meshwork_leaf`:

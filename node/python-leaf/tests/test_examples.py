@@ -64,7 +64,7 @@ class Examples(unittest.TestCase):
     def test_the_photos_of_the_camera_arrive_in_a_synced_folder(self) -> None:
         for name in ("taken", "Photos"):
             (self.folder / name).mkdir()
-        ticket = self.member.invite("--write", "photos/{name}/", "--quota", "1GB")
+        ticket = self.member.invite("--append", "photos/{name}/", "--quota", "1GB")
         self.member.run("folder", "sync", self.folder / "Photos", "photos/")
 
         options = ["--name", "garden", "--every", "0", "--count", "3", "--capture", shlex.join([sys.executable, "-c", CAPTURE])]
