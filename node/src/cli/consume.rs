@@ -3,23 +3,26 @@
 use std::ffi::OsString;
 use std::io::Write;
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::sync::mpsc::{TrySendError, sync_channel};
+use std::process::{self, Command, Stdio};
+use std::sync::Arc;
+use std::sync::mpsc::sync_channel;
 use std::thread;
 use std::time::Duration;
 
 use clap::Args;
 use meshwork::internals::doors::answers::logs::{UnconfirmedEntries, UnconfirmedEntry};
+use meshwork_base::locked::Locked;
 use meshwork_sync::{Key, Prefix};
 use serde::de::IgnoredAny;
 use serde_json::json;
 
 use super::api_path::ApiPath;
 use super::client::NodeClient;
-use super::events::Events;
-use super::exit::{Exit, Failure};
+use super::events::{Events, Frame};
+use super::exit::{Exit, Failure, INTERRUPTED};
 use super::key::{Reach, prefix_bytes};
 use super::output;
+use super::signals::Signals;
 
 #[derive(Debug, Args)]
 pub(crate) struct ConsumeArgs {
@@ -32,6 +35,18 @@ pub(crate) struct ConsumeArgs {
     /// Wait for further entries until Ctrl-C, also while the node restarts
     #[arg(long, short)]
     follow: bool,
+    /// Skip the entries before this time, such as 2h for two hours ago, or 2026-12-24T18:00:00Z
+    #[arg(long, value_parser = super::undelete::past, value_name = "TIME", allow_hyphen_values = true)]
+    since: Option<u64>,
+    /// The largest number of entries in one batch, up to 200
+    #[arg(long, value_name = "COUNT", default_value_t = 200, value_parser = clap::value_parser!(u8).range(1..=200))]
+    batch: u8,
+    /// End after the first batch
+    #[arg(long, conflicts_with = "follow")]
+    once: bool,
+    /// Print the next batch, and leave it unconfirmed
+    #[arg(long, conflicts_with_all = ["follow", "since", "command"])]
+    peek: bool,
     #[command(flatten)]
     reach: Reach,
     /// Print one object for each entry
@@ -42,109 +57,187 @@ pub(crate) struct ConsumeArgs {
     command: Vec<OsString>,
 }
 
-/// The side that has ended the command.
-enum Interruption {
-    Node(Failure),
-    /// The receiver of the entries has failed, so their batch stays unconfirmed.
-    Receiver(Failure),
+struct Collector<'a> {
+    folder: &'a Path,
+    args: &'a ConsumeArgs,
+    client: NodeClient,
+    stop: Arc<Locked<CleanStop>>,
+    /// The last reported outage, which is not repeated for each attempt.
+    outage: Option<String>,
+}
+
+/// Lets a signal end the command only between two batches, so that the next run repeats no entry.
+struct CleanStop {
+    has_batch: bool,
+    is_asked: bool,
+    exit_code: i32,
 }
 
 /// The pause before a follower asks its node again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) fn run(folder: &Path, args: &ConsumeArgs) -> Result<(), Failure> {
-    let mut client = NodeClient::open(folder)?;
+    let mut collector = Collector {
+        folder,
+        args,
+        client: NodeClient::open(folder)?,
+        // A signal is the ordinary end of a follower.
+        stop: CleanStop::listen(if args.follow { 0 } else { INTERRUPTED })?,
+        outage: None,
+    };
+
     if !args.follow {
-        let ended = catch_up(&client, args);
-        return ended.map_err(|(Interruption::Node(it) | Interruption::Receiver(it))| it);
+        return collector.catch_up();
     }
 
-    let mut reported = None;
     loop {
-        let failure = match follow(&client, args) {
-            Ok(()) => Failure::new(Exit::NoNode, "the node stopped"),
-            Err(Interruption::Node(failure)) if is_transient(&failure) => failure,
-            Err(Interruption::Node(failure) | Interruption::Receiver(failure)) => {
-                return Err(failure);
-            }
-        };
+        collector.follow()?;
+        collector.await_node(Failure::new(Exit::NoNode, "the node stopped"))?;
+    }
+}
 
-        if reported.as_ref() != Some(&failure.message) {
+impl CleanStop {
+    fn listen(exit_code: i32) -> Result<Arc<Locked<Self>>, Failure> {
+        let stop = Arc::new(Locked::new(Self {
+            has_batch: false,
+            is_asked: false,
+            exit_code,
+        }));
+
+        let shared = Arc::clone(&stop);
+        Signals::each(Signals::listen, move || {
+            shared.lock().handle_signal();
+            true
+        })?;
+        Ok(stop)
+    }
+
+    fn handle_signal(&mut self) {
+        if !self.has_batch {
+            process::exit(self.exit_code);
+        }
+        if std::mem::replace(&mut self.is_asked, true) {
+            process::exit(INTERRUPTED);
+        }
+        output::note("# stopping after this batch; press Ctrl-C again to stop at once");
+    }
+
+    fn end_batch(&mut self) {
+        self.has_batch = false;
+        if self.is_asked {
+            process::exit(self.exit_code);
+        }
+    }
+}
+
+impl Collector<'_> {
+    /// Pauses a follower after an outage of its node. Returns any other failure.
+    fn await_node(&mut self, failure: Failure) -> Result<(), Failure> {
+        let outages = [Exit::NoNode, Exit::Unavailable, Exit::Failed, Exit::Unknown];
+        if !self.args.follow || !outages.contains(&failure.exit) {
+            return Err(failure);
+        }
+
+        if self.outage.as_ref() != Some(&failure.message) {
             output::note(format_args!("# waiting for the node: {}", failure.message));
-            reported = Some(failure.message);
+            self.outage = Some(failure.message);
         }
 
         // A node that has restarted may have another address and another token.
         thread::sleep(RETRY_AFTER);
-        client = NodeClient::open(folder).unwrap_or(client);
+        if let Ok(client) = NodeClient::open(self.folder) {
+            self.client = client;
+        }
+        Ok(())
     }
-}
 
-fn is_transient(failure: &Failure) -> bool {
-    let is_outage = [Exit::NoNode, Exit::Unavailable, Exit::Failed, Exit::Unknown];
-    is_outage.contains(&failure.exit)
-}
-
-/// Delivers the entries as they arrive, until the node ends its watch.
-fn follow(client: &NodeClient, args: &ConsumeArgs) -> Result<(), Interruption> {
-    // The watch begins first, so that it reports each entry that a read does not have.
-    let watch = ApiPath::from("watch").with("prefix", prefix_bytes(&args.prefix));
-    let changes = Events::new(client.stream(watch).map_err(Interruption::Node)?);
-
-    // One read answers all changes so far, so the channel keeps a single signal.
-    let (signal, signals) = sync_channel(1);
-    thread::spawn(move || {
-        for frame in changes {
-            let is_news = matches!(frame.event.as_str(), "changed" | "missed");
-            if is_news && signal.try_send(()) == Err(TrySendError::Disconnected(())) {
-                return;
+    /// Repeats a request of a follower until its node answers.
+    fn persist<T>(
+        &mut self,
+        request: impl Fn(&NodeClient) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        loop {
+            match request(&self.client) {
+                Ok(answer) => {
+                    self.outage = None;
+                    return Ok(answer);
+                }
+                Err(failure) => self.await_node(failure)?,
             }
         }
-    });
+    }
 
-    loop {
-        // A failed read is repeated under the same watch, so that an outage costs no further streams.
-        match catch_up(client, args) {
-            Err(Interruption::Node(failure)) if failure.exit == Exit::Unavailable => {
-                output::note(format_args!("# trying again: {}", failure.message));
-                thread::sleep(5 * RETRY_AFTER);
-                continue;
+    /// Delivers the entries as they arrive, until the node ends its watch.
+    fn follow(&mut self) -> Result<(), Failure> {
+        // The watch begins first, so that it reports each entry that a read does not have.
+        let prefix = prefix_bytes(&self.args.prefix);
+        let watch = || ApiPath::from("watch").with("prefix", &prefix);
+        let changes = Events::new(self.persist(|client| client.stream(watch()))?);
+
+        // One read answers all changes so far, so the channel keeps a single signal.
+        let (signal, signals) = sync_channel(1);
+        thread::spawn(move || {
+            let is_news = |frame: &Frame| matches!(frame.event.as_str(), "changed" | "missed");
+            for _ in changes.filter(is_news) {
+                signal.try_send(()).unwrap_or_default();
             }
-            ended => ended?,
-        }
+        });
 
-        if signals.recv().is_err() {
-            return Ok(());
+        self.catch_up()?;
+        signals.iter().try_for_each(|()| self.catch_up())
+    }
+
+    /// Delivers and confirms batches until no further entry is known.
+    fn catch_up(&mut self) -> Result<(), Failure> {
+        let args = self.args;
+        let path = || {
+            let consumer = args.reach.path("consumers", &args.name);
+            let logs = consumer.with("prefix", prefix_bytes(&args.prefix));
+            logs.with("limit", args.batch.to_string())
+        };
+
+        loop {
+            let batch: UnconfirmedEntries = self.persist(|client| client.get(path()))?;
+            if batch.missing > 0 {
+                output::note(format_args!(
+                    "# some entries follow later: no reachable replica has all keys of {} of 4096 partitions",
+                    batch.missing
+                ));
+            }
+
+            let has_entries = !batch.entries.is_empty();
+            let is_last = !batch.more || has_entries && (args.once || args.peek);
+            if has_entries {
+                self.process(batch)?;
+            }
+            if is_last {
+                return Ok(());
+            }
         }
     }
-}
 
-/// Delivers and confirms batches until no further entry is known.
-fn catch_up(client: &NodeClient, args: &ConsumeArgs) -> Result<(), Interruption> {
-    let consumer = || args.reach.path("consumers", &args.name);
-    loop {
-        let path = consumer().with("prefix", prefix_bytes(&args.prefix));
-        let batch: UnconfirmedEntries = client.get(path).map_err(Interruption::Node)?;
-        if batch.missing > 0 {
-            output::note(format_args!(
-                "# some entries follow later: no reachable replica has all keys of {} of 4096 partitions",
-                batch.missing
-            ));
-        }
+    fn process(&mut self, mut batch: UnconfirmedEntries) -> Result<(), Failure> {
+        let args = self.args;
+        self.stop.lock().has_batch = true;
 
+        batch.entries.retain(|it| Some(it.at_ms) >= args.since);
         if !batch.entries.is_empty() {
-            deliver(&batch.entries, args).map_err(Interruption::Receiver)?;
+            deliver(&batch.entries, args)?;
+        }
 
+        if !args.peek {
             let confirmation = json!({ "receipt": batch.receipt });
-            let confirmed = client.post::<IgnoredAny>(consumer(), &confirmation);
-            confirmed.map_err(Interruption::Node)?;
+            let path = || args.reach.path("consumers", &args.name);
+            self.persist(|client| client.post::<IgnoredAny>(path(), &confirmation))?;
         }
 
-        if !batch.more {
-            return Ok(());
-        }
+        self.stop.lock().end_batch();
+        Ok(())
     }
 }
+
+const RECEIVER_FAILED: &str = "its batch is not confirmed, so the next run passes it again. \
+    With --batch 1, the command stops at the entry that fails; skip that with --batch 1 --once, and no program";
 
 /// Passes a batch to the user's program, or else prints it.
 fn deliver(entries: &[UnconfirmedEntry], args: &ConsumeArgs) -> Result<(), Failure> {
@@ -170,7 +263,7 @@ fn deliver(entries: &[UnconfirmedEntry], args: &ConsumeArgs) -> Result<(), Failu
         true => Ok(()),
         false => Err(
             Failure::new(Exit::Failed, format!("{name} has failed ({status})"))
-                .hint("its batch is not confirmed, so the next run passes it again"),
+                .hint(RECEIVER_FAILED),
         ),
     }
 }

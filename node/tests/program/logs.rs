@@ -85,3 +85,36 @@ fn a_following_consumer_outlasts_a_crash_of_its_node() {
     follow.kill().unwrap();
     follow.wait().unwrap();
 }
+
+#[test]
+fn a_consumer_peeks_skips_one_entry_and_begins_at_a_time() {
+    let site = Site::founded("one");
+    for value in ["1", "2", "3"] {
+        site.ok(&["log", "append", "orders/7", value]);
+    }
+    let consume = |name, options: &[&str]| {
+        let printed = site.ok(&[&["log", "consume", "orders/", "--as", name], options].concat());
+        String::from_iter(printed.lines().flat_map(|line| line.chars().last()))
+    };
+
+    assert_eq!(consume("jobs/a", &["--peek"]), "123");
+    assert_eq!(consume("jobs/a", &["--batch", "1", "--once"]), "1");
+    assert_eq!(consume("jobs/a", &["--since", "1h"]), "23");
+
+    assert_eq!(consume("jobs/b", &["--since", "0s"]), "");
+    site.ok(&["log", "append", "orders/7", "4"]);
+    assert_eq!(consume("jobs/b", &[]), "4");
+}
+
+#[cfg(unix)]
+#[test]
+fn a_stopped_consumer_confirms_its_running_batch() {
+    let site = Site::founded("one");
+    site.ok(&["log", "append", "orders/7", "1"]);
+    let consume = ["log", "consume", "orders/", "--as", "jobs/a"];
+
+    // The loader stops the consumer in the middle of its batch.
+    let loader = ["--follow", "--", "sh", "-c", "kill $PPID; cat"];
+    assert!(site.ok(&[&consume[..], &loader].concat()).ends_with("1\n"));
+    assert_eq!(site.ok(&consume), "");
+}

@@ -15,6 +15,7 @@ use meshwork_store::content::{ContentId, PinnedContent};
 use meshwork_store::file_value::{FileBody, FileReference, FileValue, INLINE_BYTES_MAX};
 use meshwork_store::internals::LentContent;
 use meshwork_sync::{Expires, Found, Key, Level, ReadError, WriteError, Written};
+use tracing::Instrument;
 
 use super::error::FileError;
 use super::info::{FileInfo, NewFile};
@@ -574,7 +575,10 @@ impl FileEntry {
 async fn in_background(
     change: impl Future<Output = Result<Option<Written>, FileError>> + Send + 'static,
 ) -> Result<Option<Written>, FileError> {
-    spawn(change).await.map_err(std::io::Error::other)?
+    // The task belongs to its caller, whose span should contain its requests.
+    spawn(change.in_current_span())
+        .await
+        .map_err(std::io::Error::other)?
 }
 
 /// Replaces the value of a key, unless the rule forbids it.
