@@ -137,6 +137,7 @@ impl World {
             };
             process.is_some_and(|process| process.node.replication().is_current(partition))
                 || others.iter().any(is_linked)
+                || inner.trusts_resting_link(replica, others)
         };
         let until = self.now() + NOTICED_WITHIN;
         while is_sure(&self.inner.borrow()) && self.now() < until {
@@ -186,6 +187,26 @@ impl World {
                 Some(_) | None => return Err(apart.outdated(&apart.old)),
             }
         }
+    }
+}
+
+impl Inner {
+    /// Whether a replica can take a resting link to one of these machines for a contact.
+    ///
+    /// Without regular anti-entropy, each link counts as a contact. A replica loses its resting links
+    /// with its last connection, and gets them back with any new one, so it doubts only for a moment.
+    fn trusts_resting_link(&self, replica: usize, others: &[usize]) -> bool {
+        let links_rest = self.machines.len() > self.config.links.all_connected_max;
+        let compares = self.config.replication.anti_entropy_period <= secs(60);
+        let Some(process) = &self.machines[replica].process else {
+            return false;
+        };
+
+        let is_live = |other: &usize| {
+            let member = process.node.member(self.machines[*other].id);
+            member.is_some_and(|it| it.state.is_live())
+        };
+        links_rest && !compares && others.iter().any(is_live)
     }
 }
 

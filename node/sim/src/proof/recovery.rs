@@ -44,8 +44,10 @@ impl Inner {
     /// the new group. Without that voter, the old ones would continue the old group.
     fn return_after(&mut self, machine: usize, recovered: usize) {
         let voter = &self.machines[recovered];
+        // The voter reports the new group only once that is on its disk.
         let tells = voter.is_up()
             && voter.paused == 0
+            && !voter.disk.is_stalled
             && self.network.is_open(machine, recovered)
             && !self.network.are_apart(machine, recovered);
         match tells {
