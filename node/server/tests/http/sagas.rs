@@ -185,11 +185,15 @@ async fn commands_go_to_a_client_that_has_them_and_then_to_another() {
     };
     assert_eq!(ended(&step).await.refusal(), "409 lost");
     ended(&again).await.good();
+    let begun = std::time::Instant::now();
     let asks = loop {
         let status = home.read("/v1/sagas/order/runs/7").await;
-        if status["state"] == "waiting" {
+        // Between two steps, the saga may briefly wait for a worker.
+        let is_between = status["waits_for"].to_string().contains("a worker");
+        if status["state"] == "waiting" && !is_between {
             break status;
         }
+        assert!(begun.elapsed().as_secs() < 60, "{status}");
     };
     assert_eq!(asks["waits_for"], "a person: is it right?");
     assert_eq!(asks["steps"][0]["result"], "packed");
