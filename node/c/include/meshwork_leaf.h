@@ -61,7 +61,7 @@ extern "C" {
 #define MESHWORK_ERROR_TRANSACTION_ENDED 41     /* the handle belongs to a finished transaction */
 #define MESHWORK_ERROR_TRANSACTION_BUSY 42      /* another transaction has not ended within 30 s */
 #define MESHWORK_ERROR_BLOCKED 43               /* synced, apart from changes that wait for a quota */
-#define MESHWORK_ERROR_UPLOADS_FULL 44          /* waiting uploads have reached uploads_bytes */
+#define MESHWORK_ERROR_UPLOADS_FULL 44          /* the disk or uploads_bytes has no room for a copy */
 #define MESHWORK_ERROR_REFUSED_UPLOAD 45        /* synced, apart from an upload that the mesh refuses */
 
 typedef struct meshwork_leaf meshwork_leaf;

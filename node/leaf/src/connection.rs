@@ -17,7 +17,7 @@ use crate::packing::unpack;
 use crate::proxy::Proxy;
 use crate::scout::Scout;
 use crate::socket::{Broken, ROUND_TRIP_MAX, Socket};
-use crate::state::{Shared, State};
+use crate::state::{Contact, Outage, Shared, State};
 use crate::store::Store;
 use crate::terms::Serving;
 use crate::ticket::checksum;
@@ -97,7 +97,7 @@ impl Connector {
             }
             // A new ticket may not have reached the members yet.
             let is_final = |it: &Denial| *it != Denial::UnknownTicket || pause > 4 * PAUSE_MIN;
-            self.shared.lock().contact.denial = denial.filter(is_final);
+            end_round(&mut self.shared.lock().contact, denial.filter(is_final));
             self.shared.changed.notify_all();
             // An operator may be about to hand the name over to this device.
             let lasting = denial.filter(|it| *it != Denial::NameTaken);
@@ -174,6 +174,7 @@ impl Connector {
                 }
                 (contact.member, contact.problem, contact.denial) =
                     (Some(address.into()), None, None);
+                contact.outage = Outage::Ended;
             }
             if let Some(gateway) = scout.poll_move(&state, address, serving) {
                 return Err(Broken::Moved(gateway));
@@ -236,6 +237,7 @@ fn handle_broken(
         if state.contact.problem != Some(denied.to_string()) {
             tracing::warn!(address, reason = %denied, "the leaf was denied");
         }
+        state.contact.outage = Outage::Reported;
         denial = Some(denied);
     } else if state.contact.member.is_some() {
         tracing::info!(address, %error, "the connection was lost");
@@ -246,6 +248,21 @@ fn handle_broken(
     let problem = denial.map_or_else(|| format!("{address}: {error}"), |it| it.to_string());
     state.contact.problem = Some(problem);
     denial
+}
+
+/// Records the result of a round of attempts, and warns after the first round without a member.
+fn end_round(contact: &mut Contact, denial: Option<Denial>) {
+    contact.denial = denial;
+
+    match contact.outage {
+        Outage::Ended => contact.outage = Outage::Unreported,
+        Outage::Unreported => {
+            let problem = contact.problem.as_deref().unwrap_or("it knows no address");
+            tracing::warn!(problem, "the leaf reaches no member, and keeps trying");
+            contact.outage = Outage::Reported;
+        }
+        Outage::Reported => {}
+    }
 }
 
 /// Whether another member, or the same one a little later, may serve the leaf.

@@ -137,19 +137,28 @@ pub enum LeafError {
     /// The leaf has synced, apart from changes that wait for room. They arrive by themselves.
     #[error("the leaf has synced, apart from changes that wait, because {0}")]
     Blocked(Refusal),
-    /// The waiting uploads have used up their [budget](crate::LeafOptions::uploads) or the disk, or
-    /// 10,000 files wait.
+    /// The [budget](crate::LeafOptions::uploads) for uploads or the disk has no room for a copy of
+    /// the file, or 10,000 files wait.
     #[error(
-        "the file has {bytes} bytes, and there is room for {room} beside the waiting uploads: upload it again after a sync, or cancel others"
+        "the file has {bytes} bytes, and the leaf has room for a copy of {room}: {}", advice_for_room(*waiting)
     )]
     UploadsFull {
         /// The length of the file.
         bytes: u64,
         /// The length of the longest file that had room.
         room: u64,
+        /// The number of waiting uploads.
+        waiting: usize,
     },
     /// The leaf has synced, but the mesh refuses the upload to this key, and maybe
     /// [others](crate::Leaf::uploads). The leaf keeps trying, unless the upload is cancelled.
     #[error("the leaf has synced, apart from the upload of {0}, which waits because {1}")]
     RefusedUpload(String, UploadRefusal),
+}
+
+const fn advice_for_room(waiting: usize) -> &'static str {
+    match waiting {
+        0 => "free space on its disk, or raise its budget for uploads",
+        _ => "upload it again after a sync, or cancel waiting uploads",
+    }
 }

@@ -60,6 +60,17 @@ pub(crate) struct Contact {
     pub(crate) denial: Option<Denial>,
     /// The number of callers that wait for a sync. They shorten the pause between attempts.
     pub(crate) callers: usize,
+    pub(crate) outage: Outage,
+}
+
+/// Limits the log to one warning for each time without a member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Outage {
+    /// A member has served the leaf in the present round of attempts.
+    Ended,
+    #[default]
+    Unreported,
+    Reported,
 }
 
 /// A key or a prefix. It is resolved for each call, because ids and labels change.
@@ -164,7 +175,7 @@ impl State {
         for limit in self.core.near_limits(now_ms).chain(disk).chain(uploads) {
             report.limits |= limit.bit();
         }
-        report
+        report.with_uploads(self.device.uploads.len())
     }
 
     /// Returns the reason why readings or a download wait.
@@ -191,7 +202,8 @@ impl State {
         if !self.device.readings.is_connected() {
             return self.device_delay();
         }
-        format!("the upload of {key} {}", self.device.uploads.delay_of(key))
+        let delay = self.device.uploads.delay_of(key, self.now_ms());
+        format!("the upload of {key} {delay}")
     }
 
     /// Returns a key that the leaf replicates.

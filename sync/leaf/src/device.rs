@@ -33,7 +33,8 @@ pub struct Greeting {
 pub struct DeviceReport {
     pub readings_waiting: u64,
     pub readings_dropped: u64,
-    /// A bit for each [`LeafLimit`] that is near.
+    /// A bit for each [`LeafLimit`] that is near. The upper half is the number of waiting uploads,
+    /// which members of release 0.3.0 thus store without reading it.
     pub limits: u32,
 }
 
@@ -47,11 +48,12 @@ pub enum LeafLimit {
     Queue,
     /// The budget for waiting readings.
     Readings,
-    /// The space on its disk, or files with readings that cannot be read.
+    /// The space on its disk, or files with readings or uploads that cannot be read. The disks of
+    /// the members count, too, if they have no room for an upload.
     Disk,
-    /// The rate or the quota of its ticket.
+    /// The rate or the quota of its ticket, or a quota on stored data that refuses an upload.
     Quota,
-    /// Its rights, which do not cover a log with waiting readings.
+    /// Its rights, which do not cover a log with waiting readings, or a key that refuses an upload.
     Rights,
     /// The budget or the disk space for waiting uploads.
     Uploads,
@@ -142,6 +144,24 @@ impl fmt::Display for LeafLimit {
 }
 
 impl DeviceReport {
+    const UPLOADS_SHIFT: u32 = 16;
+
+    #[doc(hidden)]
+    pub const fn uploads_waiting(self) -> u32 {
+        self.limits >> Self::UPLOADS_SHIFT
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_uploads(self, waiting: usize) -> Self {
+        let waiting = u32::from(u16::try_from(waiting).unwrap_or(u16::MAX));
+        let bits = self.limits % (1 << Self::UPLOADS_SHIFT);
+        Self {
+            limits: bits | (waiting << Self::UPLOADS_SHIFT),
+            ..self
+        }
+    }
+
     pub fn near_limits(self) -> impl Iterator<Item = LeafLimit> {
         let all = LeafLimit::NAMES.into_iter().map(|it| it.0);
         all.filter(move |it| self.limits & it.bit() != 0)

@@ -39,6 +39,8 @@ pub enum FileRequest {
     },
     /// The next bytes of the offered file.
     Piece { id: u64, offset: u64, data: ByteBuf },
+    /// Deletes the received part of a file that the device has dropped. The answer is `Interrupted`.
+    Cancel { file: OfferedFile },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,9 +68,8 @@ pub enum FileAnswer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum UploadRefusal {
-    /// The rights of the leaf have changed, the key was erased, or it has another file, which a right
-    /// to append cannot replace.
-    #[error("this leaf may no longer write the key, or may not replace its file")]
+    /// The rights of the leaf have changed, or the key was erased.
+    #[error("this leaf may no longer write the key")]
     NotAllowed,
     /// The key has another kind of value, or its namespace takes no files.
     #[error("the key or its namespace takes no file: delete its value, or choose another key")]
@@ -85,6 +86,11 @@ pub enum UploadRefusal {
     /// The connected member runs release 0.3.0 or an earlier one.
     #[error("its member takes no files: upgrade the members")]
     OldMember,
+    /// The key has another file, and the leaf has only the right to append.
+    #[error(
+        "another file has this name, and a right to append replaces no file: cancel the upload, and choose another name"
+    )]
+    NameTaken,
 }
 
 /// At 1 Mbit/s, a change of state waits for a second behind a piece of this size.

@@ -43,6 +43,9 @@ impl Leaf {
     /// A waiting upload to the same key is replaced, unless it is being sent. The copies of several
     /// threads are made one after the other.
     ///
+    /// With only the right to append, the key must be new, and must not contain `/@`, which marks
+    /// the entries of logs.
+    ///
     /// ```no_run
     /// # let leaf = meshwork_leaf::Leaf::open("data")?;
     /// leaf.upload("photos/{name}/0001.jpg", "/tmp/photo.jpg")?;
@@ -78,7 +81,7 @@ impl Leaf {
     }
 
     /// Drops the waiting uploads to a key, and returns whether there were any. A file that was sent
-    /// completely may still appear in the mesh.
+    /// completely may still appear in the mesh. The member deletes the part that it has received.
     ///
     /// # Errors
     /// The name is not that of a key, or the disk has failed.
@@ -126,8 +129,11 @@ impl Leaf {
                 return LeafError::Io(folder, error);
             }
             uploads.was_full = true;
-            let room = room.unwrap_or(0);
-            LeafError::UploadsFull { bytes, room }
+            LeafError::UploadsFull {
+                bytes,
+                room: room.unwrap_or(0),
+                waiting: uploads.len(),
+            }
         });
         drop(state);
         self.shared.wake();

@@ -1,6 +1,6 @@
 //! The waiting uploads, and the device's side of their transfer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -31,6 +31,10 @@ pub(crate) struct UploadQueue {
     pub(crate) damaged: Option<PathBuf>,
     /// The upload that a broken connection or a quota has stopped. It continues first.
     interrupted: Option<u64>,
+    /// The dropped uploads whose parts the member has yet to delete, the oldest first.
+    abandoned: VecDeque<OfferedFile>,
+    /// Whether the log has named the quota of the ticket since the queue was last empty.
+    has_warned_of_quota: bool,
     line: UploadLine,
 }
 
@@ -41,6 +45,8 @@ struct WaitingUpload {
     first_number: u64,
     /// The bytes that the last member has received.
     sent: u64,
+    /// Whether a member may have a part of the file.
+    may_have_part: bool,
     standing: UploadStanding,
     /// Whether `sync` waits for an answer to the next offer.
     is_awaited: bool,
@@ -68,6 +74,10 @@ struct UploadLine {
     /// No offer leaves before this time.
     paused_until_ms: u64,
     is_throttled: bool,
+    /// Whether the pause is too long to stem from the rate of the ticket.
+    is_over_quota: bool,
+    /// Whether the open request cancels the first abandoned upload.
+    is_cancelling: bool,
     /// Whether the last offer has only found that a file is still held.
     has_asked_in_vain: bool,
     size: PieceSize,
@@ -92,6 +102,11 @@ const PAUSE_MS_MAX: u64 = 50_000;
 const PAUSE_MS_PER_UPLOAD: u64 = 500;
 /// The pause of a file that has crossed the line in vain.
 const COSTLY_PAUSE_MS: u64 = 600_000;
+/// The lowest rate of a ticket causes no longer pause.
+const RATE_PAUSE_MS_MAX: u64 = 3_000;
+/// The parts of further dropped uploads expire on their member.
+const ABANDONED_MAX: usize = 256;
+const QUOTA_ADVICE: &str = "raise it with `meshwork leaves limit TICKET --quota SIZE`";
 
 impl UploadQueue {
     pub(crate) fn open(spool: Spool, budget_bytes: u64, id: LeafId) -> io::Result<Self> {
@@ -106,11 +121,17 @@ impl UploadQueue {
             was_full: false,
             damaged,
             interrupted: None,
+            abandoned: VecDeque::new(),
+            has_warned_of_quota: false,
             line: UploadLine::new(),
         };
 
         for (number, copy) in copies {
             queue.insert(number, copy);
+        }
+        // An earlier run may have begun to send any of them.
+        for upload in queue.waiting.values_mut() {
+            upload.may_have_part = true;
         }
         Ok(queue)
     }
@@ -120,6 +141,7 @@ impl UploadQueue {
             copy,
             first_number: number,
             sent: 0,
+            may_have_part: false,
             standing: UploadStanding::Unsent,
             is_awaited: true,
             due_ms: 0,
@@ -200,12 +222,18 @@ impl UploadQueue {
     }
 
     fn remove(&mut self, number: u64) -> io::Result<()> {
-        if let Some(upload) = self.waiting.get(&number) {
-            upload.copy.remove()?;
-            self.waiting_bytes -= upload.file().bytes;
-            self.waiting.remove(&number);
-            self.was_full = false;
+        let Some(upload) = self.waiting.get(&number) else {
+            return Ok(());
+        };
+        upload.copy.remove()?;
+        if upload.may_have_part && self.abandoned.len() < ABANDONED_MAX {
+            self.abandoned.push_back(upload.file().clone());
         }
+
+        self.waiting_bytes -= upload.file().bytes;
+        self.waiting.remove(&number);
+        self.was_full = false;
+        self.has_warned_of_quota &= !self.waiting.is_empty();
         Ok(())
     }
 
@@ -252,7 +280,8 @@ impl UploadQueue {
             is_near.then_some(LeafLimit::Uploads),
             is_throttled.then_some(LeafLimit::Quota),
         ];
-        limits.into_iter().flatten()
+        let refusals = self.waiting.values().map(WaitingUpload::limit);
+        limits.into_iter().chain(refusals).flatten()
     }
 
     /// Offers the refused uploads again, and returns the end of the queue for [`Self::awaited`].
@@ -274,13 +303,19 @@ impl UploadQueue {
     }
 
     /// Returns the end of a sentence about an awaited upload.
-    pub(crate) fn delay_of(&self, key: &Key) -> String {
+    pub(crate) fn delay_of(&self, key: &Key, now_ms: u64) -> String {
         match self.waiting.values().find(|it| it.file().key == *key) {
             Some(upload) if upload.standing == UploadStanding::Held => {
                 "has reached a member, which has yet to pass it on".into()
             }
             Some(upload) if !self.line.is_throttled => {
                 format!("has sent {} of {} bytes", upload.sent, upload.file().bytes)
+            }
+            _ if self.line.is_over_quota => {
+                let pause = rounded_up(self.line.paused_until_ms.saturating_sub(now_ms));
+                format!(
+                    "waits, because the ticket's quota for files is used up for the next {pause}: {QUOTA_ADVICE}"
+                )
             }
             _ => "waits for the rate or quota of its ticket: see `meshwork leaves limit`".into(),
         }
@@ -321,10 +356,27 @@ impl UploadQueue {
         }
 
         let request = self
-            .next_piece(now_ms)
+            .next_cancel()
+            .or_else(|| self.next_piece(now_ms))
             .or_else(|| self.next_offer(now_ms))?;
         self.line.asked_ms = Some(now_ms);
         Some(request)
+    }
+
+    /// Goes first and ignores all pauses, because other files may need the room of the part.
+    fn next_cancel(&mut self) -> Option<FileRequest> {
+        // A new upload of the same content continues the part.
+        let is_needed = |file: &OfferedFile| {
+            let mut waiting = self.waiting.values().map(WaitingUpload::file);
+            waiting.any(|it| it.root == file.root && it.key == file.key)
+        };
+        while is_needed(self.abandoned.front()?) {
+            self.abandoned.pop_front();
+        }
+
+        let file = self.abandoned.front()?.clone();
+        self.line.is_cancelling = true;
+        Some(FileRequest::Cancel { file })
     }
 
     /// Ends the transfer if its upload was cancelled, or cannot be read.
@@ -370,17 +422,25 @@ impl UploadQueue {
             number,
             has_sent_pieces: false,
         });
+        let file = upload.file().clone();
+        self.waiting.get_mut(&number)?.may_have_part = true;
+
         let unconfirmed = self.waiting.values().filter(|it| is_held(it)).count();
         Some(FileRequest::Offer {
-            file: upload.file().clone(),
+            file,
             unconfirmed: unconfirmed.try_into().unwrap_or(u32::MAX),
         })
     }
 
     pub(crate) fn handle_answer(&mut self, now_ms: u64, answer: FileAnswer) -> Result<(), LinkEnd> {
         let asked_ms = self.line.asked_ms.take().ok_or(LinkEnd::Malformed)?;
+        if std::mem::take(&mut self.line.is_cancelling) {
+            self.abandoned.pop_front();
+            return Ok(());
+        }
+
         let transfer = self.line.transfer.take().ok_or(LinkEnd::Malformed)?;
-        self.line.is_throttled = matches!(answer, FileAnswer::Throttled { .. });
+        self.note_throttling(answer);
 
         // The upload may have been cancelled meanwhile.
         let Some(upload) = self.waiting.get_mut(&transfer.number) else {
@@ -403,6 +463,22 @@ impl UploadQueue {
         upload.is_awaited = true;
         self.line.transfer = Some(transfer);
         Ok(())
+    }
+
+    fn note_throttling(&mut self, answer: FileAnswer) {
+        self.line.is_throttled = false;
+        self.line.is_over_quota = false;
+        let FileAnswer::Throttled { wait_ms } = answer else {
+            return;
+        };
+
+        self.line.is_throttled = true;
+        self.line.is_over_quota = wait_ms > RATE_PAUSE_MS_MAX;
+        // A long file meets the quota again after each pause.
+        if self.line.is_over_quota && !std::mem::replace(&mut self.has_warned_of_quota, true) {
+            let pause = rounded_up(wait_ms);
+            tracing::warn!(%pause, "uploads wait, because the ticket's quota for files is used up: {QUOTA_ADVICE}");
+        }
     }
 
     fn end_transfer(&mut self, transfer: UploadTransfer, answer: FileAnswer, now_ms: u64) {
@@ -454,6 +530,21 @@ impl WaitingUpload {
         &self.copy.header.file
     }
 
+    /// Returns the limit by which operators learn of a refusal.
+    fn limit(&self) -> Option<LeafLimit> {
+        let UploadStanding::Refused(reason) = self.standing else {
+            return None;
+        };
+
+        Some(if reason == UploadRefusal::Quota {
+            LeafLimit::Quota
+        } else if matches!(reason, UploadRefusal::DiskFull | UploadRefusal::Damaged) {
+            LeafLimit::Disk
+        } else {
+            LeafLimit::Rights
+        })
+    }
+
     fn follow(&mut self, id: LeafId) {
         let header = &mut self.copy.header;
         if header.author != id
@@ -481,6 +572,7 @@ impl WaitingUpload {
                 }
                 self.standing = UploadStanding::Held;
                 self.sent = bytes;
+                self.may_have_part = false;
                 self.is_awaited = answer == FileAnswer::Copying;
             }
             FileAnswer::Refused(reason) => {
@@ -505,8 +597,18 @@ impl UploadLine {
             asked_ms: None,
             paused_until_ms: 0,
             is_throttled: false,
+            is_over_quota: false,
+            is_cancelling: false,
             has_asked_in_vain: false,
             size: PieceSize::new(UPLOAD_PIECE_BYTES_MAX, PIECE_GOAL),
         }
+    }
+}
+
+fn rounded_up(time_ms: u64) -> String {
+    match time_ms.div_ceil(1_000) {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ 120..7_200 => format!("{} min", seconds.div_ceil(60)),
+        seconds => format!("{} h", seconds.div_ceil(3_600)),
     }
 }

@@ -129,7 +129,8 @@ fn a_refused_call_leaves_nothing_and_names_its_reason() {
         refusal,
         LeafError::UploadsFull {
             bytes: 301,
-            room: 300
+            room: 300,
+            waiting: 1
         }
     ));
     assert_eq!(leaf.status().near_limits, [LeafLimit::Uploads]);
@@ -145,6 +146,58 @@ fn a_refused_call_leaves_nothing_and_names_its_reason() {
     assert_eq!(lengths(&leaf), [1_000]);
     assert!(leaf.cancel_upload(PHOTO).unwrap() && !leaf.cancel_upload(PHOTO).unwrap());
     assert!(copies(folder.path()).is_empty() && leaf.status().near_limits.is_empty());
+}
+
+#[test]
+fn a_lack_of_room_without_waiting_uploads_advises_no_sync() {
+    let folder = tempfile::tempdir().unwrap();
+    drop(open(folder.path()));
+    let leaf = Leaf::options().uploads(1_000).open(&folder).unwrap();
+
+    let message = leaf
+        .upload_bytes(PHOTO, &[0; 1_001])
+        .unwrap_err()
+        .to_string();
+    assert!(
+        message.contains("free space") && !message.contains("sync"),
+        "{message}"
+    );
+}
+
+#[test]
+fn the_report_counts_uploads_and_names_the_limit_of_a_refusal() {
+    let folder = tempfile::tempdir().unwrap();
+    let leaf = open(folder.path());
+    leaf.upload_bytes(PHOTO, b"1").unwrap();
+
+    for (reason, limit) in [
+        (UploadRefusal::NameTaken, LeafLimit::Rights),
+        (UploadRefusal::DiskFull, LeafLimit::Disk),
+        (UploadRefusal::Quota, LeafLimit::Quota),
+    ] {
+        connect(&leaf);
+        answer(&leaf, 0, FileAnswer::Refused(reason));
+        assert_eq!(leaf.status().near_limits, [limit]);
+        assert_eq!(leaf.shared.lock().report().uploads_waiting(), 1);
+    }
+}
+
+#[test]
+fn a_replaced_part_is_cancelled_unless_its_successor_has_the_same_content() {
+    let folder = tempfile::tempdir().unwrap();
+    open(folder.path()).upload_bytes(PHOTO, b"1").unwrap();
+    let leaf = open(folder.path());
+    let refused = FileAnswer::Refused(UploadRefusal::DiskFull);
+
+    leaf.upload_bytes(PHOTO, b"1").unwrap();
+    connect(&leaf);
+    let file = offered(answer(&leaf, 0, refused));
+
+    leaf.upload_bytes(PHOTO, b"22").unwrap();
+    let request = answer(&leaf, 0, FileAnswer::Interrupted);
+    assert_eq!(request, Some(FileRequest::Cancel { file }));
+    assert_eq!(offered(answer(&leaf, 0, FileAnswer::Saved)).bytes, 2);
+    assert_eq!(answer(&leaf, LATER_MS, FileAnswer::Saved), None);
 }
 
 #[test]

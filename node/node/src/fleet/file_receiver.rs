@@ -80,6 +80,10 @@ impl FileReceiver {
             FileRequest::Piece { id, offset, data } => {
                 self.handle_piece(id, offset, &data, slot).await
             }
+            FileRequest::Cancel { file } => {
+                self.handle_cancel(&file, slot).await;
+                Ok(FileAnswer::Interrupted)
+            }
         };
         answer.unwrap_or_else(|early| early)
     }
@@ -109,7 +113,7 @@ impl FileReceiver {
             return Ok(FileAnswer::Interrupted);
         };
         let replaces = self.replaced_by(&file, &record).await.map_err(failed)?;
-        let replaces = replaces.ok_or(FileAnswer::Refused(UploadRefusal::NotAllowed))?;
+        let replaces = replaces.ok_or(FileAnswer::Refused(UploadRefusal::NameTaken))?;
         let (upload, begun) = self.resume(&file).await.map_err(failed)?;
         let open = slot.insert(OpenTransfer {
             file,
@@ -147,6 +151,19 @@ impl FileReceiver {
             return self.ask_for_more(slot.insert(open)).await;
         }
         self.write_file(open).await
+    }
+
+    /// Needs no right, because the name of an upload contains the id of its device.
+    async fn handle_cancel(&self, file: &OfferedFile, slot: &mut Option<OpenTransfer>) {
+        slot.take_if(|it| it.file.id == file.id);
+
+        if let Some(contents) = &self.writer.running.contents {
+            contents.discard_upload(self.upload_name(file)).await;
+        }
+    }
+
+    fn upload_name(&self, file: &OfferedFile) -> Vec<u8> {
+        encode(&("leaf", self.id, &file.key, file.bytes, file.root))
     }
 
     fn check_right(&self, key: &Key) -> OrAnswer<()> {
@@ -206,7 +223,7 @@ impl FileReceiver {
 
     async fn try_resume(&self, file: &OfferedFile) -> Result<(FileUpload, u64), FileError> {
         let entry = self.entry(&file.key);
-        let name = encode(&("leaf", self.id, &file.key, file.bytes, file.root));
+        let name = self.upload_name(file);
         let begun = entry.contents()?.received(name.clone()).await?;
 
         let missing = file.bytes.checked_sub(begun);

@@ -301,6 +301,15 @@ impl Contents {
             .unwrap_or_default()
     }
 
+    /// Deletes the bytes that this node has of the unfinished upload with this name.
+    pub(crate) async fn discard_upload(&self, name: Vec<u8>) {
+        self.forget_relay(&name);
+
+        let uploads = self.0.uploads.clone();
+        // After a failure, the upload expires like any other.
+        drop(blocking(move || uploads.discard_named(&name)).await);
+    }
+
     /// Begins an upload, or continues the one with this name.
     pub(crate) async fn receive(
         &self,

@@ -277,6 +277,14 @@ fn the_quota_of_a_ticket_stops_a_file_and_no_alarm() {
     assert!((1..500_000).contains(&leaf.uploads()[0].sent));
     let delay = leaf.sync(Duration::from_secs(1)).unwrap_err();
     assert!(matches!(delay, LeafError::NotSynced(_)));
+    eventually("the message names the quota", || {
+        let message = leaf.sync(Duration::from_secs(1)).unwrap_err().to_string();
+        let parts = [
+            "quota for files is used up for the next",
+            "leaves limit TICKET --quota",
+        ];
+        parts.iter().all(|it| message.contains(it)).then_some(())
+    });
     assert_eq!(leaf.status().near_limits, [LeafLimit::Quota]);
 
     leaf.put("photos/cam/alarm", true).unwrap();
@@ -288,6 +296,21 @@ fn the_quota_of_a_ticket_stops_a_file_and_no_alarm() {
     );
     leaf.sync(PATIENCE).unwrap();
     assert!(stored(&site, "photos/cam/film") == Some(noise(2_000_000)));
+}
+
+#[test]
+fn a_cancelled_upload_frees_its_part_on_the_member() {
+    let site = Site::founded("hub");
+    let (leaf, _folder) = device(camera(), &invite(&site, "--quota 200kB"));
+    let parts = || fs::read_dir(site.folder().join("content/new")).map_or(0, Iterator::count);
+
+    leaf.upload_bytes("photos/cam/film", &noise(2_000_000))
+        .unwrap();
+    site.until_shown(&["leaves"], "near limits: quota");
+    assert!(parts() > 0);
+
+    assert!(leaf.cancel_upload("photos/cam/film").unwrap());
+    eventually("the part is deleted", || (parts() == 0).then_some(()));
 }
 
 #[test]
@@ -421,6 +444,15 @@ fn a_right_to_append_adds_files_that_never_return_to_the_device() {
 
     leaf.upload_bytes("readings/{name}/short", b"second")
         .unwrap();
-    assert_eq!(refusal(&leaf).1, UploadRefusal::NotAllowed);
+    assert_eq!(refusal(&leaf).1, UploadRefusal::NameTaken);
     assert_eq!(stored(&site, "readings/cam/short").unwrap(), b"first");
+
+    site.until_shown(&["leaves"], "near limits: rights");
+    site.until_shown(&["leaves", "list", "--waiting"], "cam");
+
+    leaf.cancel_upload("readings/{name}/short").unwrap();
+    eventually("the operator sees no waiting upload", || {
+        let listed = site.ok(&["leaves", "list", "--waiting"]);
+        (!listed.contains("cam")).then_some(())
+    });
 }

@@ -19,7 +19,7 @@ impl LeafSession {
             FileRequest::Offer { file, .. } => {
                 file.key.check().is_ok() && file.replaces.len() <= REPLACED_VERSIONS_MAX
             }
-            FileRequest::Piece { .. } => true,
+            FileRequest::Piece { .. } | FileRequest::Cancel { .. } => true,
         };
         if !is_sound || self.device.is_none() {
             return Err(Denial::Malformed);

@@ -109,12 +109,25 @@ impl UnfinishedUploads {
         &self,
         is_unwanted: impl Fn(&UnfinishedUpload) -> bool,
     ) -> Vec<UnfinishedUpload> {
+        self.discard_where(|_, it| is_unwanted(it))
+    }
+
+    /// Like [`discard`](Self::discard), for the upload with this name.
+    pub fn discard_named(&self, name: &[u8]) {
+        let files = self.store.upload(name);
+        self.discard_where(|path, _| path == files.path());
+    }
+
+    fn discard_where(
+        &self,
+        is_unwanted: impl Fn(&Path, &UnfinishedUpload) -> bool,
+    ) -> Vec<UnfinishedUpload> {
         let (mut discarded, mut interrupted) = (Vec::new(), Vec::new());
         for (path, upload) in self
             .known
             .lock()
             .iter_mut()
-            .filter(|(_, it)| is_unwanted(it))
+            .filter(|(path, it)| is_unwanted(path, it))
         {
             discarded.push(upload.clone());
             upload.is_discarded = true;
