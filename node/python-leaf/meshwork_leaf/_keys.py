@@ -136,7 +136,7 @@ class Keys:
     def watch(self, prefix: str = "", timeout: float | None = None) -> Watch:
         """Reports the present keys with a prefix, and then each change, local or remote.
 
-        The iteration ends after `timeout` seconds without a change.
+        The iteration ends after `timeout` seconds without a change. `async for` works, too.
         """
         return Watch(self._derive(c.meshwork_leaf_watch, c.meshwork_leaf_watch_end, text(prefix)), timeout)
 

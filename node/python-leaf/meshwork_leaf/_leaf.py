@@ -139,7 +139,8 @@ class Leaf(Scope):
         """Uploads a file as a file of the mesh. The upload resumes after cuts and restarts.
 
         The call works offline, and returns once the leaf has a copy on its disk. The program may
-        then delete the file. Raises `UploadsFullError` at the limit `uploads_bytes`.
+        then delete the file. Raises `UploadsFullError` at the limit `uploads_bytes`. With only the
+        right to append, the key must be new, and must not contain "/@".
         """
         self._call(c.meshwork_leaf_upload, text(key), path_text(path))
 

@@ -158,6 +158,7 @@ def _load() -> ctypes.CDLL:
 
 c = _load()
 is_exiting = threading.Event()
+CLOSED_BY_EXIT = "the exit of the program has closed the leaf: use it before the exit, or call `atexit.register` after importing meshwork_leaf"
 
 
 def check(result: int) -> bool:
@@ -166,6 +167,8 @@ def check(result: int) -> bool:
         return result == OK
 
     kind = ERRORS.get(c.meshwork_error_kind(), errors.LeafError)
+    if kind is errors.ClosedError and is_exiting.is_set():
+        fail(kind(CLOSED_BY_EXIT))
     fail(kind(c.meshwork_error().decode(errors="replace")))
 
 

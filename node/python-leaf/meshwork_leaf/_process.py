@@ -20,7 +20,7 @@ from ctypes import c_void_p
 from functools import partial
 from typing import Callable, NoReturn, TypeVar
 
-from ._library import Log, c, fail, is_exiting
+from ._library import CLOSED_BY_EXIT, Log, c, fail, is_exiting
 from .errors import ClosedError
 
 Result = TypeVar("Result")
@@ -157,7 +157,7 @@ def _blocked_signals() -> Iterator[None]:
 
 def refuse_after_exit() -> None:
     if is_exiting.is_set():
-        fail(ClosedError("the exit of the program has closed the leaf: use it before the exit"))
+        fail(ClosedError(CLOSED_BY_EXIT))
 
 
 def run_with_callbacks(call: Callable[[], Result]) -> Result:

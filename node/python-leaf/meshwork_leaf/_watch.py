@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import threading
 import time
+from collections import deque
 from collections.abc import Iterator
 from ctypes import c_size_t, c_void_p
 
@@ -19,6 +20,8 @@ class Watch(Iterator[Change]):
 
     A slow reader skips to the latest value of each key. The iteration ends when the watch or its
     leaf is closed, or after the timeout without a change. After a timeout, it can begin again.
+
+    `async for` waits without blocking the event loop, and a cancelled wait loses no change.
     """
 
     def __init__(self, handle: Handle, timeout: float | None) -> None:
@@ -26,20 +29,51 @@ class Watch(Iterator[Change]):
         self._handle: Handle | None = handle
         self._timeout_s = milliseconds(timeout) / 1000
         self._reading = threading.Lock()
+        # The thread of a cancelled task ends its slice, and leaves its change for the next read.
+        self._fetching = threading.Lock()
+        self._fetched: deque[Change] = deque()
 
     def __next__(self) -> Change:
-        if self._reading.locked():
-            raise InvalidError("another thread reads this watch: give each thread a watch of its own")
-
-        with self._reading:
-            deadline = time.monotonic() + self._timeout_s
-            while handle := self._handle:
-                left_ms = max(0, round((deadline - time.monotonic()) * 1000))
-                if change := self._wait(handle, min(left_ms, SLICE_MS)):
-                    return change
-                if left_ms <= SLICE_MS:
-                    break
+        with self._sole_reader():
+            for timeout_ms in self._slices():
+                self._fetch(timeout_ms)
+                if self._fetched:
+                    return self._fetched.popleft()
         raise StopIteration
+
+    def __aiter__(self) -> Watch:
+        return self
+
+    async def __anext__(self) -> Change:
+        # The import is slow on a small device, and most programs do not need it.
+        import asyncio
+
+        with self._sole_reader():
+            for timeout_ms in self._slices():
+                await asyncio.to_thread(self._fetch, timeout_ms)
+                if self._fetched:
+                    return self._fetched.popleft()
+        raise StopAsyncIteration
+
+    def _sole_reader(self) -> threading.Lock:
+        if self._reading.locked():
+            raise InvalidError("another thread or task reads this watch: give each a watch of its own")
+        return self._reading
+
+    def _slices(self) -> Iterator[int]:
+        """Divides the timeout into short waits, between which Ctrl-C and cancellations take effect."""
+        deadline = time.monotonic() + self._timeout_s
+        while self._handle:
+            left_ms = max(0, round((deadline - time.monotonic()) * 1000))
+            yield min(left_ms, SLICE_MS)
+            if left_ms <= SLICE_MS:
+                return
+
+    def _fetch(self, timeout_ms: int) -> None:
+        with self._fetching:
+            handle = self._handle
+            if handle and not self._fetched and (change := self._wait(handle, timeout_ms)):
+                self._fetched.append(change)
 
     def _wait(self, handle: Handle, timeout_ms: int) -> Change | None:
         key = c_void_p()

@@ -238,7 +238,7 @@ class BlockedError(PartialSyncError):
 
 
 class UploadsFullError(FullError):
-    """Waiting uploads have reached `uploads_bytes`."""
+    """The disk or `uploads_bytes` leaves no room for a copy of the file."""
 
     kind = 44
 

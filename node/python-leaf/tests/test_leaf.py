@@ -5,6 +5,7 @@ MESHWORK names the program, and MESHWORK_LEAF_LIBRARY the C library.
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import logging
 import os
@@ -326,6 +327,38 @@ class Waits(Case):
         self.assertEqual(list(watch), [])
         self.assertEqual([it.key for it in leaf.watch("shared/watched/", timeout=0)], ["shared/watched/count"])
 
+    def test_an_async_watch_loses_no_change_to_a_cancellation(self) -> None:
+        leaf = self.offline()
+
+        async def read() -> None:
+            watch = leaf.watch("shared/", PATIENCE_S)
+            for key in ("shared/a", "shared/b", "shared/c"):
+                with self.assertRaises(asyncio.TimeoutError):
+                    await asyncio.wait_for(watch.__anext__(), 0.01)
+                leaf.put(key, "1")
+                self.assertEqual((await watch.__anext__()).key, key)
+
+            self.assertEqual(len([it async for it in leaf.watch("shared/", timeout=0)]), 3)
+            asyncio.get_running_loop().call_later(0.01, leaf.close)
+            self.assertEqual([it async for it in watch], [])
+
+        asyncio.run(read())
+
+    def test_ctrl_c_ends_an_async_watch(self) -> None:
+        printed = self.program("""
+            import asyncio, signal
+            signal.signal(signal.SIGINT, signal.default_int_handler)
+            async def read(leaf):
+                asyncio.get_running_loop().call_later(0.05, os.kill, os.getpid(), signal.SIGINT)
+                async for change in leaf.watch("config/"):
+                    print(change)
+            try:
+                asyncio.run(read(ml.open(folder, ticket, addresses=[silent])))
+            except KeyboardInterrupt:
+                print("interrupted")
+        """)
+        self.assertEqual(printed, "interrupted\n")
+
     def test_closing_ends_the_waits_of_other_threads(self) -> None:
         leaf = self.offline()
         with ThreadPoolExecutor(3) as pool:
@@ -384,6 +417,36 @@ class Process(Case):
         name, seen_id = received.get(timeout=PATIENCE_S)
         self.assertTrue(name.startswith("meshwork.leaf"), name)
         self.assertEqual(seen_id, leaf.id)
+
+    def test_an_outage_has_one_warning(self) -> None:
+        printed = self.program("""
+            import logging, logging.handlers, queue
+            records = queue.Queue()
+            logging.basicConfig(level=logging.DEBUG, handlers=[logging.handlers.QueueHandler(records)])
+            leaf = ml.open(folder, ticket, addresses=["127.0.0.1:0"])
+            attempts = 0
+            while attempts < 3:
+                record = records.get()
+                attempts += "cannot connect" in record.getMessage()
+                if record.levelno == logging.WARNING:
+                    print(record.getMessage())
+        """)
+        self.assertRegex(printed, r"\A.*reaches no member.*127\.0\.0\.1:0.*\n\Z")
+
+    def test_a_used_up_quota_has_one_warning(self) -> None:
+        with self.assertLogs("meshwork.leaf", logging.WARNING) as logs:
+            leaf = self.open(ticket=member.invite("--write", "shared/", "--quota", "200kB"))
+            leaf.upload_bytes("shared/film", bytes(2_000_000))
+            until("the leaf warns", lambda: any("--quota" in it for it in logs.output))
+            self.assertRaises(ml.NotSyncedError, leaf.sync, 0.5)
+        self.assertEqual(sum("--quota" in it for it in logs.output), 1)
+
+    def test_a_late_exit_handler_learns_why_the_leaf_is_closed(self) -> None:
+        code = "import atexit, sys\natexit.register(lambda: leaf.put('shared/a', ''))\nimport meshwork_leaf as ml\n"
+        code += "leaf = ml.open(sys.argv[1], sys.argv[2], addresses=sys.argv[3:])"
+        command = [sys.executable, "-c", code, str(self.folder / "leaf"), ticket, silent]
+        ran = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
+        self.assertIn("ClosedError: the exit of the program has closed the leaf", ran.stderr)
 
     def test_a_dropped_leaf_stays_open_for_its_view_and_then_frees_its_folder(self) -> None:
         view = ml.open(self.folder / "leaf", ticket, addresses=[silent]).own()
