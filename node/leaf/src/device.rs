@@ -22,12 +22,7 @@ pub(crate) struct Device {
     asked: Option<FileRange>,
     /// The last report that the present member has received.
     pub(crate) reported: DeviceReport,
-    /// Until this time, the mere progress of uploads causes no report.
-    quiet_until_ms: u64,
 }
-
-/// Each report costs the member a write, which would slow down a series of small files.
-const REPORT_PAUSE_MS: u64 = 5_000;
 
 impl Device {
     pub(crate) fn new(
@@ -44,7 +39,6 @@ impl Device {
             answer: None,
             asked: None,
             reported: DeviceReport::default(),
-            quiet_until_ms: 0,
         }
     }
 
@@ -89,9 +83,10 @@ impl Device {
         report: DeviceReport,
     ) -> Option<FromDevice> {
         self.readings.is_connected().then_some(())?;
-        if self.is_news(report, now_ms) {
+        // Each batch has the number of waiting readings.
+        let news = |it: DeviceReport| (it.limits, it.readings_dropped);
+        if news(report) != news(self.reported) {
             self.reported = report;
-            self.quiet_until_ms = now_ms + REPORT_PAUSE_MS;
             return Some(FromDevice::Report(report));
         }
         if self.asked.is_none() && self.wanted.is_some() {
@@ -100,19 +95,6 @@ impl Device {
         }
         let batch = self.guard.poll_batch(core, &mut self.readings, now_ms);
         batch.map(FromDevice::Readings)
-    }
-
-    fn is_news(&self, report: DeviceReport, now_ms: u64) -> bool {
-        // Each batch has the number of waiting readings.
-        let state = |it: DeviceReport| (it.with_uploads(0).limits, it.readings_dropped);
-        if state(report) != state(self.reported) {
-            return true;
-        }
-
-        // The device may sleep after its last upload, and uploads at a limit may wait for long.
-        let uploads = report.uploads_waiting();
-        let may_last = uploads == 0 || report.near_limits().next().is_some();
-        uploads != self.reported.uploads_waiting() && (may_last || now_ms >= self.quiet_until_ms)
     }
 
     /// Returns the next request for an upload. Call this only if no other message is due.

@@ -175,7 +175,7 @@ impl State {
         for limit in self.core.near_limits(now_ms).chain(disk).chain(uploads) {
             report.limits |= limit.bit();
         }
-        report.with_uploads(self.device.uploads.len())
+        report
     }
 
     /// Returns the reason why readings or a download wait.

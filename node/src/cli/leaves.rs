@@ -22,8 +22,8 @@ use super::{output, span};
     args_conflicts_with_subcommands = true,
     after_help = "\
 A leaf is a small device that replicates some keys through any one member. It joins with a ticket \
-from `meshwork invite --leaf`. WAITING is the number of its unsent changes, readings and uploads at \
-its last contact. NOTES names the limits that it is near, and the readings that it has dropped.
+from `meshwork invite --leaf`. WAITING is the number of its unsent changes and readings at its last \
+contact. NOTES names the limits that it is near, and the readings that it has dropped.
 
 Examples:
   meshwork leaves
@@ -50,7 +50,7 @@ struct ListLeavesArgs {
     /// Only leaves without contact for at least this long, such as 7d
     #[arg(long, value_parser = span::parse, value_name = "TIME", allow_hyphen_values = true)]
     silent: Option<Duration>,
-    /// Only leaves with waiting changes, readings or uploads
+    /// Only leaves with waiting changes or readings
     #[arg(long)]
     waiting: bool,
     /// Print the leaves as JSON

@@ -33,8 +33,7 @@ pub struct Greeting {
 pub struct DeviceReport {
     pub readings_waiting: u64,
     pub readings_dropped: u64,
-    /// A bit for each [`LeafLimit`] that is near. The upper half is the number of waiting uploads,
-    /// which members of release 0.3.0 thus store without reading it.
+    /// A bit for each [`LeafLimit`] that is near.
     pub limits: u32,
 }
 
@@ -144,24 +143,6 @@ impl fmt::Display for LeafLimit {
 }
 
 impl DeviceReport {
-    const UPLOADS_SHIFT: u32 = 16;
-
-    #[doc(hidden)]
-    pub const fn uploads_waiting(self) -> u32 {
-        self.limits >> Self::UPLOADS_SHIFT
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_uploads(self, waiting: usize) -> Self {
-        let waiting = u32::from(u16::try_from(waiting).unwrap_or(u16::MAX));
-        let bits = self.limits % (1 << Self::UPLOADS_SHIFT);
-        Self {
-            limits: bits | (waiting << Self::UPLOADS_SHIFT),
-            ..self
-        }
-    }
-
     pub fn near_limits(self) -> impl Iterator<Item = LeafLimit> {
         let all = LeafLimit::NAMES.into_iter().map(|it| it.0);
         all.filter(move |it| self.limits & it.bit() != 0)

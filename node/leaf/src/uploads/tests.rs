@@ -178,7 +178,6 @@ fn the_report_counts_uploads_and_names_the_limit_of_a_refusal() {
         connect(&leaf);
         answer(&leaf, 0, FileAnswer::Refused(reason));
         assert_eq!(leaf.status().near_limits, [limit]);
-        assert_eq!(leaf.shared.lock().report().uploads_waiting(), 1);
     }
 }
 

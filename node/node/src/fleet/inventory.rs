@@ -33,7 +33,7 @@ pub struct LeafInfo {
     pub member: Option<String>,
     /// Its last contact, in milliseconds since 1970. For a connected leaf, this is the present time.
     pub contact_ms: u64,
-    /// The number of changes and uploads that it had yet to send at its last contact.
+    /// The number of changes that it had yet to send at its last contact.
     pub waiting: u64,
     /// Whether it was revoked.
     pub revoked: bool,
@@ -179,9 +179,7 @@ impl Mesh {
                 release: record.release,
                 contact_ms: member.map_or(heard_ms, |_| clock.wall_ms),
                 member: member.map(|(_, meta)| meta.name.clone()),
-                waiting: record
-                    .waiting
-                    .saturating_add(report.uploads_waiting().into()),
+                waiting: record.waiting,
                 revoked: is_revoked || tickets.iter().any(|it| it.revocation >= WITH_LEAVES),
                 heard_ms,
                 holds_name: held.is_some(),

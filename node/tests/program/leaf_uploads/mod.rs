@@ -448,11 +448,10 @@ fn a_right_to_append_adds_files_that_never_return_to_the_device() {
     assert_eq!(stored(&site, "readings/cam/short").unwrap(), b"first");
 
     site.until_shown(&["leaves"], "near limits: rights");
-    site.until_shown(&["leaves", "list", "--waiting"], "cam");
 
     leaf.cancel_upload("readings/{name}/short").unwrap();
-    eventually("the operator sees no waiting upload", || {
-        let listed = site.ok(&["leaves", "list", "--waiting"]);
-        (!listed.contains("cam")).then_some(())
+    eventually("the operator sees no refusal", || {
+        let listed = site.ok(&["leaves"]);
+        (!listed.contains("rights")).then_some(())
     });
 }
