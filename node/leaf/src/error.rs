@@ -45,7 +45,7 @@ pub enum LeafError {
     Key(#[from] InvalidKey),
     /// The grants of the leaf do not cover this key.
     #[error(
-        "this leaf has no such right to {0}: see `meshwork leaves limit`, or `meshwork leaves set` for a missing label"
+        "this leaf has no such right to {0}: see `meshwork leaves limit`, or `meshwork leaves set` for a missing label. The rights of a new ticket apply after the next `sync`"
     )]
     NotAllowed(String),
     /// No grant for writing contains `{id}` or `{name}`.

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::feeds::LeafCounts;
 use super::file_receipts::{FileReceipt, FileRecord, OrAnswer};
-use crate::files::entry::{FileEntry, FileRule, files_in};
+use crate::files::entry::{FileEntry, FileRule, files_in, versions_in};
 use crate::files::info::time_of;
 use crate::files::paths::content_type_of;
 use crate::files::upload::FileUpload;
@@ -102,7 +102,11 @@ impl FileReceiver {
         }
 
         let (record, _) = FileRecord::read(&self.writer, &self.record).await?;
-        if let Some(receipt) = record.receipt_of(&file)
+        let receipt = match record.receipt_of(&file) {
+            None => self.receipt_of_equal_file(&file).await,
+            own => own,
+        };
+        if let Some(receipt) = receipt
             && let Some(answer) = receipt.confirm(&self.writer, &file).await
         {
             return Ok(answer);
@@ -176,6 +180,20 @@ impl FileReceiver {
     fn entry(&self, key: &Key) -> FileEntry {
         let options = Options::level(Level::Local);
         FileEntry::new(self.writer.clone(), key.clone(), options)
+    }
+
+    /// Finds the offered content under its key, so that a program that uploads its folder at each
+    /// start sends no file twice. A device that may write needs a new version, which has to replace
+    /// its uploads in between.
+    async fn receipt_of_equal_file(&self, file: &OfferedFile) -> Option<FileReceipt> {
+        if may_write(&self.grants, self.id, &file.key) {
+            return None;
+        }
+
+        let object = self.writer.read_best(&file.key).await.ok()?;
+        let mut versions = versions_in(&file.key, &object).into_iter();
+        let (dot, _) = versions.find(|(_, it)| it.root == file.root)?;
+        Some(FileReceipt::new(file, dot))
     }
 
     /// Returns the versions that the device has seen or written, or `None` if it may not replace the

@@ -455,3 +455,16 @@ fn a_right_to_append_adds_files_that_never_return_to_the_device() {
         (!listed.contains("rights")).then_some(())
     });
 }
+
+#[test]
+fn a_file_that_is_added_again_uses_no_quota() {
+    let site = Site::founded("hub");
+    let (leaf, _folder) = device(camera(), &invite(&site, "--quota 1MB"));
+
+    for _ in 0..4 {
+        leaf.upload_bytes("readings/{name}/film", &noise(600_000))
+            .unwrap();
+        leaf.sync(PATIENCE).unwrap();
+    }
+    assert!(stored(&site, "readings/cam/film") == Some(noise(600_000)));
+}
