@@ -57,7 +57,7 @@ pub(crate) struct ConsumeArgs {
     command: Vec<OsString>,
 }
 
-struct Collector<'a> {
+struct RunningConsumer<'a> {
     folder: &'a Path,
     args: &'a ConsumeArgs,
     client: NodeClient,
@@ -77,7 +77,7 @@ struct CleanStop {
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) fn run(folder: &Path, args: &ConsumeArgs) -> Result<(), Failure> {
-    let mut collector = Collector {
+    let mut consumer = RunningConsumer {
         folder,
         args,
         client: NodeClient::open(folder)?,
@@ -87,12 +87,12 @@ pub(super) fn run(folder: &Path, args: &ConsumeArgs) -> Result<(), Failure> {
     };
 
     if !args.follow {
-        return collector.catch_up();
+        return consumer.catch_up();
     }
 
     loop {
-        collector.follow()?;
-        collector.await_node(Failure::new(Exit::NoNode, "the node stopped"))?;
+        consumer.follow()?;
+        consumer.await_node(Failure::new(Exit::NoNode, "the node stopped"))?;
     }
 }
 
@@ -130,7 +130,7 @@ impl CleanStop {
     }
 }
 
-impl Collector<'_> {
+impl RunningConsumer<'_> {
     /// Pauses a follower after an outage of its node. Returns any other failure.
     fn await_node(&mut self, failure: Failure) -> Result<(), Failure> {
         let outages = [Exit::NoNode, Exit::Unavailable, Exit::Failed, Exit::Unknown];
