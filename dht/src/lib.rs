@@ -1,9 +1,12 @@
-//! Positions, partitions, replica sets and move plans for the Meshwork data mesh.
+//! Positions, partitions, replica sets, move plans and Kademlia for the Meshwork data mesh.
 //!
 //! Each key has a [`Position`], and each position lies in one of 4,096 [`Partition`]s. A
 //! [`Placement`] assigns the partitions to the nodes of a [`View`]. It is a pure function of its
 //! inputs, so nodes with equal views compute the same replicas without exchanging a message. When
 //! the view changes, a [`MovePlan`] lists the copies to create and to drop.
+//!
+//! Keys are thus one hop away. The module [`kademlia`] finds the nodes that no placement names,
+//! such as the providers of a large file.
 //!
 //! ```
 //! use meshwork_dht::{MovePlan, Placement, Position, Seat, View};
@@ -24,6 +27,7 @@
 //! ```
 
 mod distance;
+pub mod kademlia;
 mod moves;
 mod partition;
 mod partitions;
