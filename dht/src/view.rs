@@ -40,14 +40,15 @@ impl View {
     /// The order in which nodes were added has no effect.
     #[must_use]
     pub fn digest(&self) -> [u8; 32] {
-        let mut hasher = blake3::Hasher::new_derive_key(CONTEXT);
+        // BLAKE3 hashes one long input several times faster than many short pieces.
+        let mut bytes = Vec::new();
         for (node, seat) in &self.nodes {
-            hasher.update(node.as_bytes());
-            hasher.update(&seat.weight.to_le_bytes());
-            hasher.update(&(seat.zone.len() as u64).to_le_bytes());
-            hasher.update(seat.zone.as_bytes());
+            bytes.extend_from_slice(node.as_bytes());
+            bytes.extend_from_slice(&seat.weight.to_le_bytes());
+            bytes.extend_from_slice(&(seat.zone.len() as u64).to_le_bytes());
+            bytes.extend_from_slice(seat.zone.as_bytes());
         }
-        *hasher.finalize().as_bytes()
+        blake3::derive_key(CONTEXT, &bytes)
     }
 }
 

@@ -117,8 +117,10 @@ impl HolderMap {
         if self.cold.is_empty() {
             return None;
         }
-        let mut members = self.view.ranked(&id.root).into_iter();
-        members.find(|it| self.is_warm(it) && !self.is_away(it))
+        let servers = self.servers.iter().copied();
+        let warm = servers.filter(|it| self.is_warm(it) && !self.is_away(it));
+        let ranked = self.view.ranked_among(&id.root, &warm.collect());
+        ranked.first().copied()
     }
 
     pub(crate) fn with_zones(self, zones: BTreeSet<String>) -> Self {
@@ -190,7 +192,7 @@ impl HolderMap {
     pub(crate) fn relays(&self, me: NodeId) -> Vec<NodeId> {
         // The upload must end in a place that is as safe as the one to which a node would deliver it.
         let is_safe = |it: &NodeId| self.safe.contains(it) || !self.relies_on_servers(&me);
-        let is_open = |it: &NodeId| *it != me && !self.full.contains(it) && !self.is_away(it);
+        let is_open = |it: &NodeId| *it != me && self.is_open(it);
 
         let members = self.view.nodes.iter();
         let mut open = Vec::from_iter(members.filter(|(id, _)| is_open(id) && is_safe(id)));
@@ -233,17 +235,20 @@ impl HolderMap {
 
     /// Returns the members that should hold a content, and then those that may hold it instead.
     pub(crate) fn ranked(&self, id: ContentId, copies: usize) -> Vec<NodeId> {
-        let all = self.in_order(id);
+        self.select(&self.shortlist(id, copies), id, copies)
+    }
+
+    /// Selects the result of [`ranked`](Self::ranked) from members that are in order.
+    fn select(&self, all: &[NodeId], id: ContentId, copies: usize) -> Vec<NodeId> {
         let mut ranked: Vec<NodeId> = all.iter().take(copies).copied().collect();
         let spare = all.iter().take(copies + SPARE);
         // A member that is full or away is replaced within its zone.
-        let is_open = |it: &&NodeId| !self.full.contains(*it) && !self.is_away(it);
-        let zones = self.by_zone(&all, copies);
+        let zones = self.by_zone(all, copies);
         let open = zones
             .iter()
-            .filter_map(|(_, members)| members.iter().find(is_open));
+            .filter_map(|(_, members)| members.iter().find(|it| self.is_open(it)));
         let warm = self.warm_server(id);
-        let further = open.chain(self.spacious(&all, copies)).chain(spare);
+        let further = open.chain(self.spacious(all, copies)).chain(spare);
         for member in further.chain(&warm) {
             if !ranked.contains(member) {
                 ranked.push(*member);
@@ -254,16 +259,45 @@ impl HolderMap {
 
     /// Whether a member should hold a content, if the usual number of members do.
     pub(crate) fn selects(&self, member: NodeId, id: ContentId) -> bool {
-        let all = self.in_order(id);
         let copies = self.copies();
+        let all = self.shortlist(id, copies);
         let mut selected = all.iter().take(copies).chain(self.spacious(&all, copies));
         selected.any(|selected| *selected == member)
     }
 
-    fn in_order(&self, id: ContentId) -> Vec<NodeId> {
-        let mut all = self.view.ranked(&id.root);
-        all.sort_by_key(|member| self.class_of(member));
-        all
+    /// Returns the first members for a content, until they include the spare ones, a member with room
+    /// for each copy, and an open member of each zone. No later member can be selected.
+    fn shortlist(&self, id: ContentId, copies: usize) -> Vec<NodeId> {
+        let mut shortlist = Vec::new();
+        let mut spacious = 0;
+        let mut lacking = Vec::from_iter(&self.zones);
+
+        for member in self.in_order(id) {
+            shortlist.push(member);
+            spacious += usize::from(!self.full.contains(&member));
+            lacking.retain(|zone| !(self.is_in(&member, zone) && self.is_open(&member)));
+            if shortlist.len() >= copies + SPARE && spacious >= copies && lacking.is_empty() {
+                break;
+            }
+        }
+        shortlist
+    }
+
+    /// Returns the members in the order in which they should hold a content. The ordinary members
+    /// are ranked only if the caller gets to them.
+    fn in_order(&self, id: ContentId) -> impl Iterator<Item = NodeId> {
+        let preferred = &self.cold | &self.servers;
+        let mut first = self.view.ranked_among(&id.root, &preferred);
+        first.sort_by_key(|member| self.class_of(member));
+
+        let all = std::iter::once_with(move || self.view.ranking(&id.root)).flatten();
+        let others = all.filter(|member| !self.ranks_first(member));
+        first.into_iter().chain(others)
+    }
+
+    /// Whether a member is reachable, and can take further contents.
+    fn is_open(&self, member: &NodeId) -> bool {
+        !self.full.contains(member) && !self.is_away(member)
     }
 
     /// Sorts cold members before servers, and servers before all others.
@@ -331,6 +365,38 @@ mod tests {
             assert_eq!(ranked[..COPIES], before.ranked(id, COPIES)[..COPIES]);
             assert!(spacious.iter().all(|member| ranked.contains(member)));
             assert!(spacious.iter().all(|member| after.selects(*member, id)));
+        }
+    }
+
+    #[test]
+    fn the_shortlist_selects_the_same_members_as_the_whole_ranking() {
+        let id_of = |number: u8| NodeId::from_bytes([number; 32]);
+
+        for id in contents() {
+            // The hash of the content also draws the mesh.
+            let [zones, servers, cold, copies, full, dice @ ..] = id.root;
+            let names = &["", "a", "b", "c"][..=usize::from(zones % 4)];
+            let seats = (0..).zip(dice).map(|(number, die)| HolderSeat {
+                id: id_of(number),
+                seat: Seat::new(names[usize::from(die) % names.len()], u16::from(die % 9)),
+                is_away: die % 5 == 0,
+                is_full: die < full,
+            });
+            let map = HolderMap::new(seats)
+                .with_servers((0..servers % 7).map(id_of).collect())
+                .with_cold((4..4 + cold % 3).map(id_of).collect())
+                .with_zones(names.iter().map(ToString::to_string).collect());
+
+            let mut all = map.view.ranked(&id.root);
+            let warm = all.iter().find(|it| map.is_warm(it) && !map.is_away(it));
+            assert_eq!(map.warm_server(id), warm.copied());
+
+            all.sort_by_key(|member| map.class_of(member));
+            assert_eq!(Vec::from_iter(map.in_order(id)), all);
+
+            let copies = usize::from(1 + copies % 4);
+            let selected = map.select(&all, id, copies);
+            assert_eq!(map.ranked(id, copies), selected);
         }
     }
 
