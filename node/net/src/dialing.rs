@@ -329,6 +329,7 @@ impl NetDriver {
             if entry.linked_at.is_some_and(|at| at.elapsed() > LASTING) {
                 entry.backoff = Backoff::new(min);
             }
+            self.note_release(peer);
             self.dial_later(peer);
         }
         self.drop_conn(id);

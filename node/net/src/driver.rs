@@ -68,6 +68,9 @@ pub(super) struct NetDriver {
     /// Members that were dialled after an announcement on the local network, or at the address of
     /// another member, with the time of the dial.
     pub(super) nearby: BTreeMap<NodeId, Instant>,
+    /// Members that were not wanted when their link ended, since this machine last changed its
+    /// network. Their announcements cause no dial.
+    pub(super) released: BTreeSet<NodeId>,
     pub(super) sleep_watch: SleepWatch,
     /// Dials in progress that both sides have started at the same time.
     pub(super) meetings: BTreeSet<ConnectionId>,
@@ -174,6 +177,7 @@ impl NetDriver {
             resolver: Resolver::default(),
             ears: BTreeMap::new(),
             nearby: BTreeMap::new(),
+            released: BTreeSet::new(),
             sleep_watch: SleepWatch::new(),
             meetings: BTreeSet::new(),
             router: None,

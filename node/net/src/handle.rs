@@ -121,9 +121,14 @@ impl Net {
         let limits = config.limits.clone();
         let (sender, events) = event::queue(limits.events_max, limits.events_bytes_max);
         let shared = Arc::new(NetShared::new(limits, config.credential.clone(), sender));
-        let driver = driver::NetDriver::bind(config, Arc::clone(&shared))?;
+        let driver = driver::NetDriver::bind(config, shared)?;
+        Ok((Self::run(driver), events))
+    }
+
+    pub(super) fn run(driver: driver::NetDriver) -> Self {
+        let shared = Arc::clone(&driver.shared);
         let driver = Arc::new(Locked::new(Some(spawn(driver.run()))));
-        Ok((Self { shared, driver }, events))
+        Self { shared, driver }
     }
 
     /// Queues a frame for a connected peer.

@@ -82,6 +82,7 @@ impl NetDriver {
     /// Pings all links, and dials the peers that have none.
     pub(super) fn find_all_again(&mut self) {
         self.ask_router();
+        self.released.clear();
         for (peer, link) in links(&self.peers) {
             let (id, pulse, reports) = (link.conn, Arc::clone(&link.pulse), self.reports.clone());
             self.tasks.spawn(async move {

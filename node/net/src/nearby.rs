@@ -6,6 +6,9 @@
 //! the id of the mesh, so other machines learn nothing from them. A member that hears a node to
 //! which it has no link dials the address. Both then prove their identities as usual, so a replayed
 //! announcement causes no more than a dial. A leaf that asks for this node gets an announcement.
+//!
+//! In a large mesh, most links rest. An announcement does not reopen a link that this node has let
+//! go, because the members of one network would otherwise all stay connected.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -65,15 +68,26 @@ impl NetDriver {
         }
     }
 
-    /// Handles the announcement of a member, which is dialled if there is no link to it.
+    /// Records whether this node has let go of a link that has ended.
+    pub(super) fn note_release(&mut self, peer: NodeId) {
+        let desired = self.shared.desired.lock();
+        match desired.addresses.contains_key(&peer) && !desired.wanted.contains(&peer) {
+            true => self.released.insert(peer),
+            false => self.released.remove(&peer),
+        };
+    }
+
+    /// Handles the announcement of a member, which is dialled if there is no link to it, unless its
+    /// link rests.
     pub(super) fn on_nearby(&mut self, peer: NodeId, address: SocketAddr) {
-        let known = {
+        let is_sought = {
             let desired = self.shared.desired.lock();
-            desired.addresses.contains_key(&peer) && desired.shuts_out(peer).is_none()
+            let rests = self.released.contains(&peer) && !desired.wanted.contains(&peer);
+            desired.addresses.contains_key(&peer) && desired.shuts_out(peer).is_none() && !rests
         };
         let now = Instant::now();
         let under_way = |at: &Instant| now.duration_since(*at) < DIAL_TIMEOUT;
-        if known && !self.is_linked(peer) && !self.nearby.get(&peer).is_some_and(under_way) {
+        if is_sought && !self.is_linked(peer) && !self.nearby.get(&peer).is_some_and(under_way) {
             tracing::debug!(%peer, %address, "a member was found in the local network");
             self.nearby.insert(peer, now);
             // A dial to the previous address may be in progress. This one is additional.

@@ -23,6 +23,7 @@ mod bypass;
 mod content;
 mod hostile;
 mod joining;
+mod nearby;
 mod raw;
 mod relays;
 mod strangers;
