@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 
 use meshwork_membership::{Member, Meta, NodeId, Spared, State, Time};
 
+use super::kinds::MemberKind;
 use super::near::{Beside, RELAYS, hosts_of};
 use super::node::{Node, Output};
 
@@ -91,8 +92,8 @@ impl Node {
         let spared = match is_on_battery(self.membership.me()) {
             true => Spared::Everybody,
             false => {
-                let others = self.membership.members().filter(|member| is_member(member));
-                let others = others.filter(|member| is_on_battery(member));
+                let others = self.others_of(MemberKind::OnBattery);
+                let others = others.filter(|member| is_member(member));
                 Spared::Members(others.map(|member| member.id).collect())
             }
         };
@@ -132,8 +133,8 @@ impl Node {
             return BTreeSet::new();
         }
         let hosts = self.possible_hosts();
-        let others = self.membership.members();
-        let others = others.filter(|member| member.state.is_live() && is_on_battery(member));
+        let others = self.others_of(MemberKind::OnBattery);
+        let others = others.filter(|member| member.state.is_live());
         let is_guest = |guest: &NodeId| {
             let hosts = hosts_of(*guest, &hosts, 1, |_| true);
             hosts.near.contains(&self.me)

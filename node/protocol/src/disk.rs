@@ -8,6 +8,7 @@ use meshwork_membership::{Meta, NodeId, Time};
 use meshwork_strong::{KeyOp, Request, StrongRequest};
 use meshwork_sync::{StoreFailure, is_own};
 
+use super::kinds::MemberKind;
 use super::node::Node;
 use super::stall::{STALLED, stalled_members};
 
@@ -77,8 +78,7 @@ impl Node {
 
     /// Returns the other members that report a full, stalled or failed disk.
     pub(super) fn short_of_room(&self) -> BTreeSet<NodeId> {
-        let members = self.membership.members();
-        let short = members.filter(|member| member.meta.field(Meta::DISK).is_some());
+        let short = self.others_of(MemberKind::ShortOfRoom);
         short.map(|member| member.id).collect()
     }
 }

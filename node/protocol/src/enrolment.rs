@@ -10,6 +10,7 @@ use meshwork_sync::MemberRetention;
 
 use super::clock::Clock;
 use super::config::roles;
+use super::kinds::MemberKind;
 use super::lineage::CHAIN_MAX;
 use super::node::Node;
 
@@ -76,11 +77,13 @@ impl Node {
         self.without_roles().any(|member| member.state.is_live())
     }
 
-    /// Whether a member's record can go once the list has forgotten the member. A limited worker that
-    /// is only cut off needs its record to return.
-    fn is_passing(&self, member: &Member) -> bool {
-        let is_worker = member.meta.role() == MemberRole::Ephemeral;
-        member.state == State::Left || is_worker && self.grants_of(member.id).is_none()
+    /// Returns the members with records that can go once the list has forgotten them. A limited worker
+    /// that is only cut off needs its record to return.
+    fn passing(&self) -> BTreeSet<NodeId> {
+        let left = self.members().filter(|it| it.state == State::Left);
+        let workers = self.others_of(MemberKind::Ephemeral);
+        let unlimited = workers.filter(|it| self.grants_of(it.id).is_none());
+        left.chain(unlimited).map(|member| member.id).collect()
     }
 
     fn has_departed(&self, id: &NodeId) -> bool {
@@ -108,8 +111,7 @@ impl Node {
         if self.is_limited() {
             return;
         }
-        let passing = self.members().filter(|member| self.is_passing(member));
-        let passing = passing.map(|member| member.id).collect();
+        let passing = self.passing();
         let passed = core::mem::replace(&mut self.departures.passing, passing);
         for id in &passed | &self.departures.passing {
             // A limited member cannot return without its record, so it gets the most time to refute

@@ -1,23 +1,33 @@
 //! Applies a change of the members: which nodes hold which data, and which can vote.
 //! [`links`](super::links) does the same for connections.
+//!
+//! [`Node::follow_member`] runs for each member that has changed, and [`Node::follow_members`] once
+//! after all of them. A step of the latter must not parse the fields of all members: it finds those
+//! that concern it by their [kind](super::kinds).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_crdt::ReplicaId;
-use meshwork_membership::{Member, NodeId, State, Time};
+use meshwork_membership::{Event, Member, NodeId, State, Time};
 use meshwork_strong::{Able, MemberCondition, VoterId};
 use meshwork_sync::Terms;
 
-use super::battery::is_on_battery;
 use super::config::roles;
+use super::kinds::MemberKind;
 use super::links::spoken_version;
-use super::members::publishes_release;
 use super::node::Node;
 use super::writer::writer_of;
 
 impl Node {
+    /// Updates the entries of one member that has joined, has changed, or was dropped from the list.
+    pub(super) fn follow_member(&mut self, id: NodeId) {
+        self.kinds.update(id, self.membership.member(id));
+    }
+
     /// Updates placement and connections after a change of the members.
     pub(super) fn follow_members(&mut self, now: Time) {
+        debug_assert_eq!(self.outdated_kind(), None, "each change has an event");
+
         self.follow_shut_out(now);
         self.follow_role(now);
         self.follow_last_copies();
@@ -62,12 +72,20 @@ impl Node {
     /// Returns the replica id of each member.
     fn stores(&self) -> BTreeMap<NodeId, ReplicaId> {
         let members = self.present_members();
-        members.map(|it| (it.id, writer_of(it))).collect()
+        let stores = members.map(|it| (it.id, ReplicaId::from_bytes(it.meta.replica)));
+        let mut stores = BTreeMap::from_iter(stores);
+
+        for member in self.members_of(MemberKind::RolledBack) {
+            let store = stores.entry(member.id);
+            store.and_modify(|store| *store = writer_of(member));
+        }
+        stores
     }
 
     /// Returns the terms of the member with the oldest release.
     fn common_terms(&self) -> Terms {
-        let members = self.present_members();
+        let older = self.members_of(MemberKind::OlderProtocol);
+        let members = older.filter(|it| it.state != State::Left);
         let oldest = members.map(|it| spoken_version(&it.meta)).min();
         oldest.map_or(Terms::NEWEST, Terms::of_version)
     }
@@ -75,8 +93,8 @@ impl Node {
     /// Returns the members that are never selected as mirrors of a namespace. A node on battery
     /// would be woken by every change, and release 0.1.0 does not support such mirrors.
     fn exempt(&self) -> BTreeSet<NodeId> {
-        let exempt = self.all_members();
-        let exempt = exempt.filter(|member| !publishes_release(member) || is_on_battery(member));
+        let kinds = [MemberKind::WithoutRelease, MemberKind::OnBattery];
+        let exempt = kinds.into_iter().flat_map(|kind| self.members_of(kind));
         exempt.map(|member| member.id).collect()
     }
 
@@ -101,6 +119,25 @@ impl Node {
         let suspects = suspects.filter(|member| member.state != State::Alive);
         let suspects = suspects.map(|member| member.id).collect();
         self.strong.handle_suspects(now, suspects);
+    }
+}
+
+/// Returns the other member that an event is about.
+pub(super) const fn subject_of(event: &Event) -> Option<NodeId> {
+    match *event {
+        Event::Joined(id)
+        | Event::Changed(id)
+        | Event::Suspected(id)
+        | Event::Recovered(id)
+        | Event::Down(id)
+        | Event::Left(id)
+        | Event::Expired(id)
+        | Event::Removed(id) => Some(id),
+        Event::Dismissed { .. }
+        | Event::Listed
+        | Event::Refuted { .. }
+        | Event::Impostor { .. }
+        | _ => None,
     }
 }
 

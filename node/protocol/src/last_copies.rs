@@ -54,7 +54,9 @@ impl Node {
     pub(super) fn follow_last_copies(&mut self) {
         let is_down = |id: &NodeId| self.member(*id).is_some_and(|it| it.state == State::Down);
         let (placement, before) = (self.placement(), &self.last_copies.holders);
-        let running = placement.nodes().filter(|id| self.is_running(*id));
+        let holds = |id: &NodeId| !placement.partitions_of(*id).is_empty();
+        let replicas = Vec::from_iter(placement.nodes().filter(holds));
+        let running = replicas.iter().copied().filter(|id| self.is_running(*id));
         let served = union(running.map(|id| placement.held_by(id)));
         let returned = before.iter().filter(|(id, _)| self.is_running(**id));
         let returned = union(returned.map(|(_, held)| held));
@@ -63,7 +65,7 @@ impl Node {
             .iter()
             .map(|(id, held)| (*id, held - &returned))
             .collect();
-        for id in placement.nodes().filter(is_down) {
+        for id in replicas.into_iter().filter(is_down) {
             *holders.entry(id).or_default() |= &(&(placement.held_by(id) - &served) - &known);
         }
         holders.retain(|id, held| is_down(id) && !held.is_empty());

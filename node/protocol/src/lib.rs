@@ -16,6 +16,7 @@ mod follow;
 mod frames;
 #[doc(hidden)]
 pub mod internals;
+mod kinds;
 mod last_copies;
 mod lineage;
 mod links;

@@ -8,6 +8,7 @@
 //! wakes it, which takes a few round trips. If the member does not answer, it counts as
 //! unreachable.
 
+use core::iter::Peekable;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -101,6 +102,16 @@ pub(super) fn spoken_version(meta: &Meta) -> u16 {
 /// Returns the message in a frame of the replication engine.
 fn replicated(class: Class, frame: &[u8]) -> Option<Message> {
     (class != Class::Gossip).then(|| Message::decode(frame).ok())?
+}
+
+/// Returns the entry of an id in a sorted list, and skips all entries before it. Ascending ids are
+/// thus looked up in a single pass.
+fn seek<'a, T>(
+    entries: &mut Peekable<impl Iterator<Item = (&'a NodeId, T)>>,
+    id: &NodeId,
+) -> Option<T> {
+    while entries.next_if(|(it, _)| *it < id).is_some() {}
+    entries.next_if(|(it, _)| *it == id).map(|(_, entry)| entry)
 }
 
 impl FarEnd {
@@ -208,6 +219,11 @@ impl Links {
         self.up.contains_key(&peer)
     }
 
+    fn connected_among(&self, members: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let up = self.up.keys().copied();
+        up.filter(|peer| members.contains(peer)).collect()
+    }
+
     /// Whether the member is reachable over a resting link, which wakes when a message is sent.
     pub(super) fn rests(&self, peer: NodeId) -> bool {
         self.resting.get(&peer).is_some_and(|link| link.counts)
@@ -236,7 +252,7 @@ impl Links {
         };
         is_due
             || self.helpers.contains(&member.id)
-            || self.resting.get(&member.id).is_some_and(wakes)
+            || self.woken.contains(&member.id) && self.resting.get(&member.id).is_some_and(wakes)
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Time> {
@@ -459,46 +475,11 @@ impl Node {
     /// Updates the links after a change of the live members or of the connections.
     pub(super) fn follow_links(&mut self, now: Time) {
         let waiting = self.choose_links(now);
-        let live = self.membership.members();
-        let live = live.filter(|member| member.state.is_live());
-        let live = live.map(|member| (member.id, self.presumed(member)));
-        let live: BTreeMap<NodeId, FarEnd> = live.collect();
-        let links = &mut self.links;
-        let mut was_sought = links
-            .missed
-            .extract_if(.., |peer| !live.contains_key(peer))
-            .count()
-            > 0;
-        // A node that reaches no member has lost its network, so resting links cannot be woken
-        // either.
-        let may_rest = links.near.is_some() && !links.up.is_empty();
-        let stays = |peer: &NodeId, link: &Resting| match link.counts {
-            true => {
-                !links.up.is_empty()
-                    && live
-                        .get(peer)
-                        .is_some_and(|now| link.other.instance == now.instance)
-            }
-            false => !live.contains_key(peer),
-        };
-        let over = links
-            .resting
-            .extract_if(.., |peer, link| !stays(peer, link));
-        let over: Vec<(NodeId, Resting)> = over.collect();
-        was_sought |= over.iter().any(|(_, link)| link.waking.is_some());
-        for (peer, _) in over.into_iter().filter(|(_, link)| link.counts) {
-            self.end_link(now, peer);
-        }
-        if was_sought && !self.links.helpers.is_empty() {
+        if self.end_outdated_links(now) && !self.links.helpers.is_empty() {
             // The relays of a member that is no longer sought would be dialled again and again.
             return self.follow_links(now);
         }
-        let strangers = live.into_iter().filter(|(peer, _)| {
-            let links = &self.links;
-            let known = links.is_up(*peer) || links.missed.contains(peer);
-            may_rest && !known && !links.resting.contains_key(peer) && !links.is_near(*peer)
-        });
-        for (peer, other) in strangers.collect::<Vec<_>>() {
+        for (peer, other) in self.strangers() {
             if let Some(newcomer) = &mut self.newcomer {
                 newcomer.meet(peer);
             }
@@ -518,6 +499,51 @@ impl Node {
         self.follow_wants();
     }
 
+    /// Ends the resting links that no longer fit the member list, and stops seeking members that are
+    /// not live. Returns whether one of these members was sought.
+    fn end_outdated_links(&mut self, now: Time) -> bool {
+        let (links, membership) = (&mut self.links, &self.membership);
+        let is_live = |member: &Member| member.state.is_live();
+        let is_gone = |peer: &NodeId| !membership.member(*peer).is_some_and(is_live);
+        let was_missed = links.missed.extract_if(.., is_gone).count() > 0;
+
+        let live = membership.members().filter(|member| is_live(member));
+        let mut instances = live.map(|it| (&it.id, it.meta.instance)).peekable();
+        let is_over = |peer: &NodeId, link: &mut Resting| {
+            let instance = seek(&mut instances, peer);
+            match link.counts {
+                true => links.up.is_empty() || instance != Some(link.other.instance),
+                false => instance.is_some(),
+            }
+        };
+        let over = Vec::from_iter(links.resting.extract_if(.., is_over));
+        drop(instances);
+
+        let was_waking = over.iter().any(|(_, link)| link.waking.is_some());
+        for (peer, _) in over.into_iter().filter(|(_, link)| link.counts) {
+            self.end_link(now, peer);
+        }
+        was_missed || was_waking
+    }
+
+    /// Returns the live members that have no link yet, and get a resting one.
+    fn strangers(&self) -> Vec<(NodeId, FarEnd)> {
+        let links = &self.links;
+        // A node that reaches no member has lost its network, so resting links cannot be woken
+        // either.
+        if links.near.is_none() || links.up.is_empty() {
+            return Vec::new();
+        }
+
+        let mut resting = links.resting.iter().peekable();
+        let is_known = |id: NodeId| links.is_up(id) || links.missed.contains(&id);
+        let live = self.members().filter(|member| member.state.is_live());
+        live.filter(|member| seek(&mut resting, &member.id).is_none())
+            .filter(|member| !is_known(member.id) && !links.is_near(member.id))
+            .map(|member| (member.id, self.presumed(member)))
+            .collect()
+    }
+
     /// Selects the members with which this node stays connected. Returns those that have to wait
     /// for their turn to be dialled.
     fn choose_links(&mut self, now: Time) -> BTreeMap<NodeId, State> {
@@ -533,7 +559,7 @@ impl Node {
         let members = members.filter(|member| alone || member.state.is_live());
         let members = members.filter(|member| !sleeps(member));
         let members: BTreeSet<NodeId> = members.map(|member| member.id).collect();
-        let unconnected = members.iter().filter(|id| !links.is_up(**id)).count();
+        let unconnected = members.len() - links.connected_among(&members).len();
         links.pacer.count_members(now, count, unconnected);
         // A mesh that grows quickly may be large in a moment.
         let is_small = count < links.config.all_connected_max && !links.pacer.is_surge();
@@ -603,8 +629,7 @@ impl Node {
         let may_answer = |id: &NodeId| !links.missed.contains(id) && !suspects.contains(id);
         let mut wanted = beside(self.me, members, rings, members.len(), may_answer).near;
         wanted.extend(relays);
-        let up = members.iter().copied().filter(|id| links.is_up(*id));
-        let mut beside = beside(self.me, &up.collect(), rings, 1, |_| true);
+        let mut beside = beside(self.me, &links.connected_among(members), rings, 1, |_| true);
         beside.lacks = false;
         beside.near.extend(wanted.intersection(&links.missed));
         let waits = |id: &NodeId| match suspects.contains(id) {
@@ -646,28 +671,22 @@ impl Node {
 
     /// Informs the driver which members it should connect with.
     fn follow_wants(&mut self) {
-        let members = self.membership.members();
-        let members: BTreeMap<NodeId, Option<Vec<String>>> = members
-            .filter(|member| member.state != State::Left)
-            .map(|member| {
-                let wanted = self.links.keeps(member);
-                let places = || member.meta.places().cloned().collect();
-                (member.id, wanted.then(places))
-            })
-            .collect();
+        let is_present = |member: &&Member| member.state != State::Left;
         for peer in self.wanted.keys().copied().collect::<Vec<_>>() {
-            let unwanted = match members.get(&peer) {
-                Some(places) => places.is_none(),
+            let unwanted = match self.member(peer).filter(is_present) {
+                Some(member) => !self.links.keeps(member),
                 None => !self.seeds.contains(&peer),
             };
             if unwanted {
                 self.unwant(peer);
             }
         }
-        for (peer, places) in members {
-            if let Some(places) = places {
-                self.want(peer, places);
-            }
+
+        let kept = self.members().filter(is_present);
+        let kept = kept.filter(|member| self.links.keeps(member));
+        let kept = kept.map(|member| (member.id, member.meta.places().cloned().collect()));
+        for (peer, places) in Vec::from_iter(kept) {
+            self.want(peer, places);
         }
     }
 

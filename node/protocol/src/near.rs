@@ -1,6 +1,7 @@
 //! Computes the neighbours of each member in a large mesh. All nodes that know the same members get
 //! the same result.
 
+use core::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use meshwork_base::splitmix::{STEP, mix};
@@ -31,12 +32,11 @@ pub(super) fn beside(
     };
     for ring in 0..rings {
         let own = place_on(ring, me);
-        let from_me = |id: &NodeId| (place_on(ring, *id).wrapping_sub(own), *id);
+        let from_me = |id: &NodeId| place_on(ring, *id).wrapping_sub(own);
         let others = members.iter().filter(|member| **member != me);
-        let mut ahead: Vec<(u64, NodeId)> = others.map(from_me).collect();
-        ahead.sort_unstable();
-        let ahead: Vec<NodeId> = ahead.into_iter().map(|(_, id)| id).collect();
-        let behind: Vec<NodeId> = ahead.iter().rev().copied().collect();
+        let places = Vec::from_iter(others.map(|id| (from_me(id), id)));
+        let ahead = up_to_connected(&places, |place| place, &is_up);
+        let behind = up_to_connected(&places, Reverse, &is_up);
         for side in [ahead, behind] {
             let first = side.iter().take(reach).position(&is_up);
             let depth = first.map_or(reach, |first| first + 1);
@@ -48,14 +48,34 @@ pub(super) fn beside(
     beside
 }
 
+/// Returns a list that begins with the members on one side of a ring, up to the first connected one.
+///
+/// It skips the members beyond a connected one, so that only a few have to be sorted.
+fn up_to_connected<'a, Order: Ord>(
+    places: &[(u64, &'a NodeId)],
+    order: impl Fn((u64, &'a NodeId)) -> Order,
+    is_up: impl Fn(&NodeId) -> bool,
+) -> Vec<NodeId> {
+    let mut side = Vec::new();
+    let mut connected = None;
+    for &(place, id) in places {
+        if connected.is_none_or(|connected| order((place, id)) < order(connected)) {
+            side.push((place, id));
+            if is_up(id) {
+                connected = Some((place, id));
+            }
+        }
+    }
+
+    side.sort_unstable_by_key(|place| order(*place));
+    side.into_iter().map(|(_, id)| *id).collect()
+}
+
 /// Returns the position of a member on a ring. It differs from ring to ring.
 fn place_on(ring: u8, id: NodeId) -> u64 {
-    let words = id.as_bytes().chunks_exact(8);
-    words.fold(u64::from(ring), |mixed, word| {
-        let word = word
-            .iter()
-            .fold(0, |word, byte| (word << 8) | u64::from(*byte));
-        mix((mixed ^ word).wrapping_add(STEP))
+    let (words, _) = id.as_bytes().as_chunks();
+    words.iter().fold(u64::from(ring), |mixed, word| {
+        mix((mixed ^ u64::from_be_bytes(*word)).wrapping_add(STEP))
     })
 }
 
@@ -184,6 +204,24 @@ mod tests {
             other.near.len() == 1 && !other.lacks,
             "there is nobody else"
         );
+    }
+
+    #[test]
+    fn the_neighbours_are_those_of_the_sorted_ring() {
+        let all = members(200);
+        let me = *all.first().unwrap();
+        let mut ring = Vec::from_iter(all.iter().copied().skip(1));
+        ring.sort_by_key(|id| place_on(0, *id).wrapping_sub(place_on(0, me)));
+
+        for (reach, up_below) in [(1, 255), (3, 100), (4, 10), (200, 10), (200, 0), (7, 0)] {
+            let is_up = |id: &NodeId| id.as_bytes()[9] < up_below;
+            let mut expected = BTreeSet::new();
+            for side in [ring.clone(), ring.iter().rev().copied().collect()] {
+                let tried = side.split_inclusive(is_up).next().unwrap();
+                expected.extend(tried.iter().copied().take(reach));
+            }
+            assert_eq!(beside(me, &all, 1, reach, is_up).near, expected);
+        }
     }
 
     #[test]

@@ -23,6 +23,8 @@ use super::class::Class;
 use super::clock::Clock;
 use super::config::{NodeConfig, roles};
 use super::enrolment::Departures;
+use super::follow::subject_of;
+use super::kinds::KindIndex;
 use super::last_copies::LastCopies;
 use super::lineage::Lineages;
 use super::links::Links;
@@ -41,6 +43,7 @@ use super::takeover::Takeover;
 pub struct Node {
     pub(super) me: NodeId,
     pub(super) membership: Membership,
+    pub(super) kinds: KindIndex,
     pub(super) replication: Replication,
     pub(super) strong: Strong,
     pub(super) claims: Claims,
@@ -277,6 +280,7 @@ impl Node {
 
         let mut node = Self {
             me: setup.id,
+            kinds: KindIndex::of(members.members()),
             membership: members,
             replication,
             strong: Strong::open(strong, Arc::clone(&store), now),
@@ -595,6 +599,9 @@ impl Node {
                 }
                 meshwork_membership::Output::Event(event) => {
                     self.view_changed = true;
+                    if let Some(id) = subject_of(&event) {
+                        self.follow_member(id);
+                    }
                     self.note_missed(now, &event);
                     self.outputs.push_back(Output::Member(event));
                 }
@@ -604,6 +611,7 @@ impl Node {
                         .put_record(Space::Members, key, Some(member.encode()));
                 }
                 meshwork_membership::Output::ForgetRemembered(id) => {
+                    self.follow_member(id);
                     self.replication.forget_displaced([id]);
                     self.replication
                         .put_record(Space::Members, id.as_bytes().to_vec(), None);

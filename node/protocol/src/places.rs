@@ -15,7 +15,7 @@ use meshwork_dht::{Seat, View};
 use meshwork_membership::{Member, Meta, NodeId, State, Time};
 
 use super::config::roles;
-use super::members::publishes_release;
+use super::kinds::MemberKind;
 use super::node::Node;
 
 /// The state of a node in its first minutes in the mesh.
@@ -58,31 +58,31 @@ impl Node {
         }
     }
 
-    /// Returns the members that store partitions, reachable or not. A node without the complete
-    /// list counts only itself. Otherwise it would find no other node with more data than its own,
-    /// and would treat its own copies as complete.
+    /// Returns the members that store partitions, reachable or not.
     fn storing(&self) -> impl Iterator<Item = &Member> {
-        let all = self.membership.members();
-        let others = all.filter(|_| self.membership.has_list());
-        let members = core::iter::once(self.membership.me()).chain(others);
-        let stores = |member: &&Member| member.meta.roles & roles::STORAGE != 0;
+        self.all_members().filter(|member| self.is_storing(member))
+    }
+
+    /// Whether a member stores partitions. A node without the complete list counts only itself.
+    /// Otherwise it would find no other node with more data than its own, and would treat its own
+    /// copies as complete.
+    fn is_storing(&self, member: &Member) -> bool {
+        let counts = self.membership.has_list() || member.id == self.me;
+        let stores = member.meta.roles & roles::STORAGE != 0 && member.state != State::Left;
         // The copies of a limited member never count as replicas.
-        let members = members.filter(stores);
-        members.filter(|member| {
-            member.state != State::Left
-                && self.replication.policies().grants_of(&member.id).is_none()
-        })
+        counts && stores && self.replication.policies().grants_of(&member.id).is_none()
     }
 
     /// Returns the members that are down and whose places were taken by others. The result is empty
     /// if fewer members would remain than a partition has replicas.
     pub(super) fn replaced(&self) -> BTreeSet<NodeId> {
         let members = || self.storing();
+        let storing_of = |kind| self.members_of(kind).filter(|it| self.is_storing(it));
         // All members must compute the same placement, and release 0.1.0 does not know this field.
-        if members().any(|member| member.state.is_live() && !publishes_release(member)) {
+        if storing_of(MemberKind::WithoutRelease).any(|member| member.state.is_live()) {
             return BTreeSet::new();
         }
-        let taken: BTreeSet<&str> = members()
+        let taken: BTreeSet<&str> = storing_of(MemberKind::Successor)
             .filter_map(|member| member.meta.field(Meta::INSTEAD_OF))
             .collect();
         if taken.is_empty() {

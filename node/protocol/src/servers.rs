@@ -8,6 +8,7 @@ use meshwork_sync::{LimitMember, Policies};
 
 use super::clock::Clock;
 use super::config::roles;
+use super::kinds::MemberKind;
 use super::node::Node;
 use super::tiers::{publish_tier, tier_of};
 
@@ -92,11 +93,8 @@ impl Node {
     /// Returns the members of a view that get replicas first. There are none while a member runs a
     /// release without roles, because all members must compute the same placement.
     pub(super) fn servers(&self, view: &View) -> BTreeSet<NodeId> {
-        let placed = self
-            .all_members()
-            .filter(|it| view.nodes.contains_key(&it.id));
-        let servers = placed.filter(|member| member.meta.role() == MemberRole::Server);
-        let mut servers: BTreeSet<NodeId> = servers.map(|member| member.id).collect();
+        let servers = self.members_of(MemberKind::Server).map(|member| member.id);
+        let mut servers = BTreeSet::from_iter(servers.filter(|id| view.nodes.contains_key(id)));
         if !servers.is_empty() && self.without_roles().next().is_some() {
             servers.clear();
         }
@@ -105,7 +103,8 @@ impl Node {
 
     /// Returns the members that run a release without roles.
     pub(super) fn without_roles(&self) -> impl Iterator<Item = &Member> {
-        self.present_members().filter(|it| !it.meta.knows_roles())
+        let members = self.members_of(MemberKind::WithoutRoles);
+        members.filter(|it| it.state != State::Left)
     }
 
     /// Returns this node and the other members, except those that have left.

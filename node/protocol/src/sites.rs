@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meshwork_membership::{Member, NodeId, State, Time};
 use meshwork_sync::{Prefix, Right};
 
+use crate::kinds::MemberKind;
 use crate::near::beside;
 use crate::node::Node;
 
@@ -22,7 +23,7 @@ pub(super) struct Sites {
     members: BTreeMap<String, BTreeSet<NodeId>>,
 }
 
-const MIRRORS_FIELD: &str = "mirrors";
+pub(super) const MIRRORS_FIELD: &str = "mirrors";
 /// Maximum number of published hashes. A member with more prefixes publishes their namespaces.
 const CODES_MAX: usize = 16;
 /// Stands for all keys.
@@ -61,8 +62,7 @@ impl Node {
         let mut members: BTreeMap<String, BTreeSet<NodeId>> = BTreeMap::new();
         let mut mirrors = BTreeSet::new();
         for member in self
-            .membership
-            .members()
+            .others_of(MemberKind::Mirror)
             .filter(|it| it.state != State::Left)
         {
             let Some(codes) = member.meta.field(MIRRORS_FIELD) else {

@@ -7,10 +7,11 @@
 use core::time::Duration;
 use std::collections::BTreeSet;
 
-use meshwork_membership::{Event, MemberRole, Meta, NodeId, Time};
+use meshwork_membership::{Event, Member, MemberRole, Meta, NodeId, Time};
 
 use super::battery::is_on_battery;
 use super::config::roles;
+use super::kinds::MemberKind;
 use super::node::Node;
 
 /// Longer than a working day, so that a machine that is switched off in the evening does not count
@@ -48,13 +49,14 @@ impl Node {
     /// Returns the steady members, the servers and the voters, which all stay on. This node
     /// may be one of them. Nodes on battery are excluded, so that they are not woken for others.
     pub(super) fn steady(&self) -> BTreeSet<NodeId> {
-        let all = self.all_members();
-        let steady = all.filter(|member| {
-            let votes = member.meta.roles & roles::VOTER != 0;
-            let serves = member.meta.role() == MemberRole::Server;
-            let stays_on = votes || serves || member.meta.field(Meta::STEADY).is_some();
-            stays_on && !is_on_battery(member)
-        });
+        let steady = self.members_of(MemberKind::Steady);
         steady.map(|member| member.id).collect()
     }
+}
+
+pub(super) fn is_steady(member: &Member) -> bool {
+    let votes = member.meta.roles & roles::VOTER != 0;
+    let serves = member.meta.role() == MemberRole::Server;
+    let stays_on = votes || serves || member.meta.field(Meta::STEADY).is_some();
+    stays_on && !is_on_battery(member)
 }

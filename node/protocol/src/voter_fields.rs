@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use meshwork_membership::{Member, NodeId, Time};
 
+use super::kinds::MemberKind;
 use super::node::Node;
 
 /// Whether the strong group is half full, by this node's copy or by the report of a running member.
@@ -51,7 +52,7 @@ impl Node {
         let zoned = self.all_members().filter(|it| !it.meta.zone.is_empty());
         let zones = zoned.map(|it| (it.id, it.meta.zone.clone())).collect();
         let bid = |it: &Member| Some((it.id, it.meta.field(BID)?.parse().ok()?));
-        let bids = self.members().filter_map(bid).collect();
+        let bids = self.others_of(MemberKind::Bidder).filter_map(bid).collect();
         self.strong.set_zones(zones, bids);
     }
 
@@ -63,7 +64,7 @@ impl Node {
     }
 }
 
-const BID: &str = "bid";
+pub(super) const BID: &str = "bid";
 const LOG_END: &str = "log";
 const CROWDED: &str = "crowded";
 const CROWDED_BYTES: usize = 128 << 20;

@@ -6,7 +6,7 @@ use meshwork_membership::{Member, Time};
 
 use super::node::Node;
 
-const WRITER_FIELD: &str = "writer";
+pub(super) const WRITER_FIELD: &str = "writer";
 
 impl Node {
     pub(super) fn watch_for_rollbacks(&mut self, now: Time, seed: u64) {

@@ -146,11 +146,15 @@ impl AntiEntropy {
     /// Does the same for one peer, with which no sync is in progress.
     pub(crate) fn sync_what_is_due(&mut self, peer: NodeId, node: &mut LocalNode, gc: &Tombstones) {
         let mut due = node.holdings.due_with(peer);
-        due.extend(node.delivery.hinted(peer, &node.holdings));
-        due.extend(gc.due_with(&peer));
-        due.extend(self.servers.due_with(peer, node));
-        let reservations = node.storage.reservations();
-        due.extend(reservations.due_with(peer, &node.io, &node.holdings));
+        due |= &gc.due_with(&peer);
+
+        // The other reasons concern only replicas, and most members of a large mesh are none.
+        if !node.holdings.placement().partitions_of(peer).is_empty() {
+            due |= &node.delivery.hinted(peer, &node.holdings);
+            due |= &self.servers.due_with(peer, node);
+            let reservations = node.storage.reservations();
+            due |= &reservations.due_with(peer, &node.io, &node.holdings);
+        }
         self.begin_session(peer, due, node, gc);
     }
 

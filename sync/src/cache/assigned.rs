@@ -13,6 +13,7 @@
 //!
 //! All nodes compute this from the same member list, and therefore know which members to ask.
 
+use core::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -58,8 +59,11 @@ impl AssignedMirrors {
     ) {
         self.settings.clear();
         self.placements.clear();
-        let mut view = view.clone();
-        view.nodes.retain(|node, _| !self.exempt.contains(node));
+        let view = LazyCell::new(|| {
+            let mut view = view.clone();
+            view.nodes.retain(|node, _| !self.exempt.contains(node));
+            view
+        });
         for (name, (is_together, copies)) in settings {
             let copies_max = copies.map_or(factor, usize::from);
             let factor = is_together.then_some(factor.min(copies_max));

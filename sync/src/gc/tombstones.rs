@@ -198,6 +198,14 @@ impl Tombstones {
         stores: BTreeMap<NodeId, ReplicaId>,
         node: &mut LocalNode,
     ) {
+        // Most changes keep all stores, which one pass over both sorted lists shows.
+        let mut present = stores.iter();
+        let mut known = node.io.peers.stores.iter();
+        if known.all(|known| present.any(|it| it == known)) {
+            node.io.peers.stores = stores;
+            return;
+        }
+
         let there: BTreeSet<&ReplicaId> = stores.values().collect();
         let mut is_one_gone = false;
         for store in node

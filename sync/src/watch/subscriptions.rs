@@ -146,7 +146,7 @@ impl Watch {
 impl Watch {
     /// Subscribes at the members that have received their first partitions.
     pub(crate) fn follow_placement(&mut self, placement: &Placement, io: &mut Io) {
-        let holds = |node: &NodeId| !placement.held_by(*node).is_empty();
+        let holds = |node: &NodeId| !placement.partitions_of(*node).is_empty();
         let holders = placement.nodes().filter(holds).collect();
         let before = core::mem::replace(&mut self.sources.holders, holders);
         for peer in &self.sources.holders - &before {
