@@ -119,7 +119,7 @@ pub use asking::TooManyLookups;
 pub use config::{Config, Mode};
 pub use key::RecordKey;
 pub use machine::Kademlia;
-pub use message::MESSAGE_BYTES_MAX;
+pub use message::{MESSAGE_BYTES_MAX, sought_key};
 pub use output::{Counters, LookupId, LookupResult, Output, Provider};
 pub use rules::{AnyPeer, PeerRules};
 

@@ -62,6 +62,18 @@ pub(super) enum Refusal {
     TooManyRecords,
 }
 
+/// Returns the key whose providers a message asks for, or `None` for any other message.
+///
+/// A driver can send a proof of its right to this key along, for
+/// [`PeerRules::may_learn`](super::PeerRules::may_learn) on the receiver.
+#[must_use]
+pub fn sought_key(message: &[u8]) -> Option<RecordKey> {
+    let Ok(Message::FindProviders(_, key)) = Message::decode(message) else {
+        return None;
+    };
+    Some(key)
+}
+
 impl Message {
     pub(super) fn encode(&self) -> Vec<u8> {
         postcard::to_allocvec(self).expect("all lists have a known length")

@@ -172,6 +172,11 @@ pub(super) fn uses_battery(member: &Member) -> bool {
     reasons.is_some_and(|reasons| reasons.contains(BATTERY))
 }
 
+pub(super) fn is_metered(member: &Member) -> bool {
+    let reasons = member.meta.field(Meta::BATTERY);
+    reasons.is_some_and(|reasons| reasons.contains(METERED))
+}
+
 /// Whether a member is treated as on battery, which includes members on a metered network.
 pub(super) fn is_on_battery(member: &Member) -> bool {
     member.meta.field(Meta::BATTERY).is_some()

@@ -215,6 +215,11 @@ impl Links {
         self.up.is_empty()
     }
 
+    /// Whether some links may rest.
+    pub(super) const fn keeps_to_few(&self) -> bool {
+        self.near.is_some()
+    }
+
     pub(super) fn is_up(&self, peer: NodeId) -> bool {
         self.up.contains_key(&peer)
     }

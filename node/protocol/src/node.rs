@@ -22,6 +22,7 @@ use super::claims::{EPOCH_REQUEST, class_of};
 use super::class::Class;
 use super::clock::Clock;
 use super::config::{NodeConfig, roles};
+use super::directory::{Directory, RejectDirectory, is_directory_frame};
 use super::enrolment::Departures;
 use super::follow::subject_of;
 use super::kinds::KindIndex;
@@ -54,6 +55,7 @@ pub struct Node {
     pub(super) batches: SharedBatches,
     pub(super) links: Links,
     pub(super) sites: Sites,
+    pub(super) directory: Directory,
     /// Members to which this node introduces itself when they first connect. They come from a
     /// ticket, a command line or an earlier run.
     pub(super) seeds: BTreeSet<NodeId>,
@@ -212,6 +214,9 @@ pub enum RejectFrame {
     /// The core of claims refused it.
     #[error(transparent)]
     Claims(#[from] RejectClaims),
+    /// The directory refused it.
+    #[error(transparent)]
+    Directory(#[from] RejectDirectory),
 }
 
 /// A node cannot start from its initial state.
@@ -290,6 +295,7 @@ impl Node {
             batches: SharedBatches::default(),
             links: Links::new(config.links, now),
             sites: Sites::default(),
+            directory: Directory::open(setup.id, config.links, &*store, setup.random_seed, now)?,
             seeds,
             wanted: BTreeMap::new(),
             barred: BTreeSet::new(),
@@ -373,6 +379,9 @@ impl Node {
                 .membership
                 .handle_message(now, from, frame)
                 .map_err(RejectFrame::from),
+            Class::Data | Class::Bulk if is_directory_frame(frame) => self
+                .handle_directory_frame(now, from, frame)
+                .map_err(RejectFrame::from),
             Class::Data | Class::Bulk if claims::is_frame(frame) => self
                 .claims
                 .handle_frame(now, from, frame, self.replication.policies())
@@ -440,6 +449,7 @@ impl Node {
             self.strong.handle_timeout(now);
         }
         self.claims.handle_timeout(now);
+        self.handle_directory_timeout(now);
         self.review_takeover(now);
         self.take_place(now);
         self.say_steady(now);
@@ -465,6 +475,7 @@ impl Node {
             self.strong.poll_timeout(),
             self.claims.poll_timeout(),
             self.links.poll_timeout(),
+            self.directory.poll_timeout(),
             self.disk_wait.as_ref().map(DiskWait::poll_timeout),
         ];
         times.into_iter().flatten().min()
@@ -581,9 +592,11 @@ impl Node {
         self.note_enrolments(now);
         self.view_changed |= self.replication.administer().take_new_rights();
         while core::mem::take(&mut self.view_changed) {
+            self.directory.note_members(now);
             self.follow_members(now);
             self.pass_on(now);
         }
+        self.pass_on_directory(now);
     }
 
     /// Forwards the outputs of the membership protocol.

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_membership::{Member, NodeId, State, Time};
-use meshwork_sync::{Prefix, Right};
+use meshwork_sync::{Key, Prefix, Right};
 
 use crate::kinds::MemberKind;
 use crate::near::beside;
@@ -87,6 +87,19 @@ impl Node {
         self.sites.members = members;
     }
 
+    /// Returns the running members that publish a mirror of a key.
+    pub(super) fn mirrors_of(&self, key: &Key) -> impl Iterator<Item = &Member> + use<'_> {
+        let prefix = Prefix::from(key);
+        let covering = (0..=prefix.name.len()).map(|length| code(&prefix, length));
+        let covering = BTreeSet::from_iter(covering.chain([EVERYTHING.to_owned()]));
+
+        let live = self.members().filter(|it| it.state.is_live());
+        live.filter(move |it| {
+            let published = it.meta.field(MIRRORS_FIELD).unwrap_or_default();
+            published.split('.').any(|code| covering.contains(code))
+        })
+    }
+
     /// Whether one member may write a key under a prefix that another member may read.
     fn can_give(&self, writer: NodeId, reader: NodeId, prefix: &Prefix) -> bool {
         let policies = self.replication.policies();
@@ -137,6 +150,11 @@ impl Node {
         }
         links
     }
+}
+
+/// Whether the mesh has members with which this node keeps no connection.
+pub fn has_unconnected_members(node: &Node) -> bool {
+    node.links.keeps_to_few()
 }
 
 /// Adds mirrored prefixes to the description of a member. Returns whether it has room for them.

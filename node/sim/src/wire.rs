@@ -2,6 +2,7 @@
 
 use meshwork_crdt::{Dot, Kind, Limits, Object};
 use meshwork_protocol::Class;
+use meshwork_protocol::internals::is_directory_frame;
 use meshwork_strong as strong;
 use meshwork_sync::{Key, Message, Terms, stored_dots, stored_writes};
 
@@ -83,6 +84,7 @@ pub(super) fn unreadable(carried: &Carried, terms: Terms) -> Option<String> {
     let is_known = match carried.class {
         Class::Gossip => true,
         Class::Data | Class::Bulk if meshwork_claims::is_frame(frame) => true,
+        Class::Data | Class::Bulk if is_directory_frame(frame) => terms.speaks(Terms::V7),
         Class::Data | Class::Bulk if strong::is_frame(frame) => {
             strong::known_since(frame).is_some_and(|version| terms.speaks(version))
         }
