@@ -102,6 +102,7 @@ pub mod holders {
     pub use crate::holders::plan::{
         CareResult, ContentNeed, HeldPart, HolderAim, HolderOutput, HolderPlan,
     };
+    pub use crate::holders::providers::file_providers;
     pub use crate::holders::space::SpaceLimits;
     pub use crate::transfer::{Admission, Newcomer};
 }
@@ -220,6 +221,7 @@ pub mod transfer {
     pub use crate::transfer::figures::DeletedContent;
     pub use crate::transfer::loans::{ContentArrival, ContentLender, ContentLoans, LENT_BYTES_MAX};
     pub use crate::transfer::message::{KeepAnswer, KeepWish, WrittenReference};
+    pub use crate::transfer::offers::FolderOffer;
     pub use crate::transfer::safety::UnsafeContents;
     pub use crate::transfer::traffic::ContentTraffic;
     pub use crate::transfer::{Admission, ContentPlaces, Contents, Newcomer};

@@ -48,6 +48,8 @@ pub(super) fn repair_contents(folder: &OpenFolder) -> Result<(), SyncFailure> {
 pub(super) async fn supply_neighbours(folder: Arc<OpenFolder>) -> Option<()> {
     let (contents, lender) = (folder.contents().ok()?, folder.lender());
     contents.loans().add_lender(&lender);
+    let _offer = contents.offer_folder(folder.target.clone());
+
     let mut missed = contents.follow_missed();
     loop {
         let (key, id) = match folder.stop.run_until_cancelled(missed.recv()).await? {

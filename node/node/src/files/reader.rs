@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use meshwork_crdt::ReplicaId;
+use meshwork_protocol::internals::has_unconnected_members;
 use meshwork_store::content::ContentId;
 use meshwork_store::internals::LentContent;
 use meshwork_sync::{Key, Right};
@@ -106,6 +107,7 @@ impl Mesh {
                         .filter(|it| member_may(node, *it, Right::Read, &key))
                         .collect(),
                     is_cut_off: node.replication().is_stalled(&key),
+                    may_be_unconnected: has_unconnected_members(node),
                     key,
                 }
             });

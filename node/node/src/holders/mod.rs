@@ -28,6 +28,7 @@
 //! The [`backlog`] has the contents that a zone still lacks.
 //!
 //! A user can select namespaces to store all their files on this node. The [`mirror`] fetches them.
+//! In a large mesh, the node announces these and its large contents, and looks up other [`providers`].
 //! Each content is [verified](verify) once a month, so that a damaged copy is noticed and repaired.
 #![allow(missing_docs, reason = "internal")]
 
@@ -40,6 +41,7 @@ mod mirror;
 pub(crate) mod need;
 mod owed;
 pub(crate) mod plan;
+pub(crate) mod providers;
 mod readers;
 mod relayed;
 mod schedule;
@@ -75,5 +77,6 @@ pub(crate) fn start(mesh: &Mesh, space: FileSpace) {
     spawn(owed::add_owed(tools.clone()));
     spawn(carried::fetch_carried(tools.clone()));
     spawn(mirror::mirror_all(tools.clone()));
+    spawn(providers::offer_all(tools.clone()));
     spawn(HolderService::new(mesh.id(), tools, space).run(errands, follow_erasures(mesh)));
 }

@@ -13,7 +13,7 @@ use meshwork_base::internals::tasks::JoinSet;
 use meshwork_dht::Seat;
 use meshwork_membership::NodeId;
 use meshwork_protocol::RoomSurvey;
-use meshwork_protocol::internals::TierSurvey;
+use meshwork_protocol::internals::{ANNOUNCED_BYTES_MIN, TierSurvey};
 use meshwork_store::content::{ContentId, ListedContent};
 use meshwork_sync::{Erasures, MemberTier};
 use tokio::sync::mpsc;
@@ -348,6 +348,9 @@ impl HolderService {
             }
             ServiceEvent::Deleted(id, result) => {
                 self.deletions += 1;
+                if result == CareResult::Deleted && id.bytes >= ANNOUNCED_BYTES_MIN {
+                    self.spawn(self.tools.clone().withdraw(id));
+                }
                 self.plan.handle_deleted(id, result);
                 self.count_soon();
             }
@@ -467,6 +470,8 @@ impl HolderService {
             // The mesh stores the content on this node in any case.
             HolderErrand::Spare(_) => {}
             HolderErrand::Holders { id, answer } => reply(answer, self.plan.likely_holders(id)),
+            HolderErrand::Providers(wish) => self.spawn(tools.connect_providers(wish)),
+            HolderErrand::Offer(file, id) => self.spawn(tools.offer(file, id)),
             HolderErrand::Copying(answer) if self.schedule.is_idle() => reply(answer, 0),
             HolderErrand::Copying(answer) => reply(answer, self.undelivered(0)),
             HolderErrand::Undelivered(answer) => reply(answer, self.undelivered(1)),

@@ -14,11 +14,11 @@ use meshwork_sync::Key;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::Contents;
 use super::admission::{Admission, Newcomer, SpaceGrant, SpaceOutlook, SpaceWish};
 use super::figures::ReadPlace;
 use super::loans::LENT_BYTES_MAX;
 use super::message::{KeepAnswer, KeepWish, UploadOffer, WrittenReference};
+use super::{Contents, ProviderWish};
 
 type ZoneBacklogs = BTreeMap<String, ZoneBacklog>;
 
@@ -100,6 +100,10 @@ pub(crate) enum HolderErrand {
         id: ContentId,
         answer: oneshot::Sender<Vec<NodeId>>,
     },
+    /// Look up the providers of a file, and connect with them.
+    Providers(ProviderWish),
+    /// Announce that this node has the content of a file.
+    Offer(Key, ContentId),
     /// Count the contents that are on their way to other members, or that wait for one.
     Undelivered(oneshot::Sender<usize>),
     /// The node does not leave after its handover.

@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::admission::SpaceGrant;
 use super::holder::{AskedPart, HolderEnd, HolderEvent, HolderTask};
 use super::links::{FetchCredit, HolderLink};
+use super::sources::{FetchSources, HEAD_START};
 use super::{Contents, FetchedFile};
 
 /// The handle of a fetch, which ends when its last handle is dropped.
@@ -77,7 +78,9 @@ pub(super) struct Fetch {
     since: Instant,
     search_at: Instant,
     has_searched: bool,
-    hints: BTreeSet<NodeId>,
+    sources: FetchSources,
+    /// The number of groups that were requested from holders.
+    requested: u64,
     asked: BTreeMap<NodeId, HolderStream>,
     /// The members that had nothing to send. They are asked again when no holder is left.
     lacking: BTreeSet<NodeId>,
@@ -126,6 +129,8 @@ const HOLDERS_MAX: usize = 8;
 const ASKED_MAX: usize = 32;
 /// The number of refused requests that ends a stream. The next search asks for the groups anew.
 const REFUSALS_MAX: usize = 4;
+/// The number of groups that come from any holder while nearby providers are sought: 512 KiB.
+const FIRST_GROUPS: u64 = 32;
 const EVENTS_MAX: usize = 256;
 const WANTS_MAX: usize = 16;
 /// The interval between searches while a link to a holder may still be established, and later.
@@ -188,6 +193,7 @@ impl Fetch {
         let span = contents.0.span.clone();
         let fetch = Self {
             plan: TransferPlan::new(content.shape()),
+            sources: FetchSources::new(contents.clone(), content.id(), file.as_ref()),
             slot: None,
             contents,
             content,
@@ -196,7 +202,7 @@ impl Fetch {
             since: now,
             search_at: now,
             has_searched: false,
-            hints: BTreeSet::new(),
+            requested: 0,
             asked: BTreeMap::new(),
             lacking: BTreeSet::new(),
             credits: JoinSet::new(),
@@ -225,6 +231,7 @@ impl Fetch {
     async fn run(mut self, mut wants: mpsc::Receiver<FetchWant>) {
         let stop = self.contents.0.stop.clone();
         loop {
+            self.widen_if_due();
             self.advance();
             self.flush_if_due();
             self.tell();
@@ -251,6 +258,7 @@ impl Fetch {
                 }
                 () = sleep_until(self.search_at), if !self.plan.is_done() => self.search(),
                 () = sleep(RESTS_AFTER), if self.plan.is_done() && self.slot.is_some() => self.rest(),
+                () = self.sources.changed(), if !self.plan.is_done() => self.search(),
                 Some(_) = self.reuse.join_next() => self.handle_reused(),
                 Some(Ok((peer, credit))) = self.credits.join_next() => {
                     stop.run_until_cancelled(self.ask(peer, credit)).await;
@@ -273,6 +281,9 @@ impl Fetch {
         if self.content.is_in_store() {
             let grant = self.grant.lock().take();
             self.contents.note_fetched(&self.content, grant);
+        }
+        if let Some(file) = self.file.as_ref().filter(|it| it.may_be_unconnected) {
+            self.contents.offer_content(&file.key, &self.content);
         }
     }
 
@@ -305,7 +316,7 @@ impl Fetch {
         }
         self.earlier = want.earlier.or(self.earlier);
         self.disk_problem = None;
-        self.hints.extend(want.hints);
+        self.sources.likely.extend(want.hints);
         if !self.plan.can_go_on() {
             self.since = Instant::now();
             self.search_at = self.since;
@@ -313,6 +324,7 @@ impl Fetch {
         self.plan.want(want.groups, &present, want.urgency);
         // The search reports that it has begun before the reader looks at the state.
         if !self.plan.is_done() && !self.plan.can_go_on() {
+            self.sources.look_nearby();
             self.search();
         }
         self.tell();
@@ -397,7 +409,21 @@ impl Fetch {
         }
     }
 
-    /// Asks connected members whether they have the content.
+    /// Looks for further sources if the likely ones have failed, or have had their time.
+    fn widen_if_due(&mut self) {
+        if self.plan.is_done() || self.plan.can_go_on() {
+            return;
+        }
+        let is_cut_off = self.file.as_ref().is_some_and(|it| it.is_cut_off);
+        let have_failed = self.sources.likely.is_subset(&self.lacking);
+
+        let is_due = is_cut_off || have_failed || self.since.elapsed() >= HEAD_START;
+        if is_due && self.sources.widen() {
+            self.search();
+        }
+    }
+
+    /// Asks the connected sources whether they have the content.
     fn search(&mut self) {
         let now = Instant::now();
         let wait = match now.duration_since(self.since) < WAKES_WITHIN {
@@ -416,10 +442,7 @@ impl Fetch {
         let is_presumed = !std::mem::replace(&mut self.has_searched, true)
             && connected.len() == 1
             && self.earlier.is_none();
-        let (likely, others): (Vec<NodeId>, Vec<NodeId>) = connected
-            .into_iter()
-            .partition(|peer| self.hints.contains(peer));
-        for peer in likely.into_iter().chain(others) {
+        for peer in self.sources.to_ask(connected) {
             let is_known = self.asked.contains_key(&peer) || self.refused.contains(&peer);
             if is_known || self.lacking.contains(&peer) || self.asked.len() >= ASKED_MAX {
                 continue;
@@ -485,9 +508,10 @@ impl Fetch {
         let is_cut_off = self.file.as_ref().is_some_and(|it| it.is_cut_off);
         let is_better = |(other, it): (&NodeId, &HolderStream)| {
             let is_silent = it.is_stuck || is_cut_off && it.stage == HolderStage::Asked;
-            !is_silent && it.stage != HolderStage::Busy && self.contents.prefers(*other, peer)
+            !is_silent && it.stage != HolderStage::Busy && self.sources.prefers(*other, peer)
         };
-        self.reuse.is_empty() && !self.asked.iter().any(is_better)
+        let waits = self.requested >= FIRST_GROUPS && self.sources.awaits_nearby();
+        !waits && self.reuse.is_empty() && !self.asked.iter().any(is_better)
     }
 
     /// Begins to search the earlier version for the next section, unless this is done or useless.
@@ -519,6 +543,7 @@ impl Fetch {
             ContentPart::Groups { first, count } => first..first + count,
         };
         credit.resize(groups.end - groups.start);
+        self.requested += groups.end - groups.start;
         let bytes = self.content.shape().bytes_of(&groups);
         self.contents.traffic().fetched.wait_for(bytes).await;
         // If the task has ended, its end is reported next.
@@ -568,8 +593,9 @@ impl Fetch {
             return Some(FetchProblem::Disk(reason.clone()));
         }
         let is_fine = self.plan.is_done() || self.plan.can_go_on();
-        let is_searching = self.asked.len() > self.holders();
-        let may_wake = self.since.elapsed() < WAKES_WITHIN && self.contents.may_wake(&self.hints);
+        let is_searching = self.asked.len() > self.holders() || self.sources.is_open();
+        let likely = &self.sources.likely;
+        let may_wake = self.since.elapsed() < WAKES_WITHIN && self.contents.may_wake(likely);
         (!is_fine && !is_searching && !may_wake).then_some(FetchProblem::NoHolder)
     }
 }

@@ -86,6 +86,10 @@ impl Contents {
         peers.filter(move |peer| self.prefers(*peer, other))
     }
 
+    pub(crate) fn is_connected(&self, peer: NodeId) -> bool {
+        self.0.net.path(peer).is_some()
+    }
+
     fn round_trip(&self, peer: NodeId) -> Duration {
         self.0.net.round_trip(peer).unwrap_or_default()
     }

@@ -1,7 +1,7 @@
 //! Copies the content of files between members.
 //!
 //! Each node [serves](serve) the contents that it has to the other members. A node that lacks a
-//! content, or a part that a reader needs, [fetches](fetch) it from several members at once. The
+//! content, or a part that a reader needs, [fetches](fetch) it from several [sources] at once. The
 //! [plan](meshwork_store::internals::TransferPlan) divides the work between them, and each piece is verified
 //! before it is stored, so that a member cannot do more than waste time.
 //!
@@ -29,11 +29,13 @@ mod links;
 pub(crate) mod loans;
 pub(crate) mod members;
 pub(crate) mod message;
+pub(crate) mod offers;
 mod owed;
 mod reader;
 mod relay;
 pub(crate) mod safety;
 mod serve;
+mod sources;
 pub(crate) mod traffic;
 mod window;
 
@@ -66,7 +68,7 @@ use meshwork_store::content::{
 };
 use meshwork_store::encryption::DataFiles;
 use meshwork_store::internals::{UnfinishedUpload, UnfinishedUploads};
-use meshwork_sync::{Key, MemberTier};
+use meshwork_sync::{Key, MemberTier, Prefix};
 use message::{CONTENTS_MAX, ContentAnswer, ContentRequest};
 pub(crate) use message::{DESCRIBED_MAX, KeepAnswer, KeepWish, WrittenReference};
 use owed::OwedReferences;
@@ -74,6 +76,7 @@ pub(crate) use reader::{ContentReader, FetchContent, FetchProgress, FetchedFile,
 use relay::RelayedUploads;
 pub(crate) use relay::UploadRelay;
 use serve::{ContentServer, ServedContents};
+pub(crate) use sources::{ProviderScope, ProviderWish};
 use tokio::sync::{Notify, Semaphore, broadcast, mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -118,6 +121,8 @@ struct ContentsState {
     traffic: Arc<ContentTraffic>,
     /// The namespaces whose files are all stored on this node.
     kept: KeptNamespaces,
+    /// The prefixes of the synced folders.
+    folders: watch::Sender<Vec<Prefix>>,
     owed: Arc<OwedReferences>,
     missed: broadcast::Sender<(Key, ContentId)>,
     /// Notified when the node has received news about a member.
@@ -208,6 +213,7 @@ impl Contents {
             figures,
             traffic,
             kept: KeptNamespaces::read(&files.folder),
+            folders: watch::Sender::default(),
             owed: Arc::new(OwedReferences::read(files)),
             missed,
             members_changed: Notify::new(),

@@ -87,6 +87,8 @@ pub(crate) struct FetchedFile {
     pub(crate) readers: Vec<NodeId>,
     /// Whether the replicas of the key are unreachable or silent, as the usual holders then are.
     pub(crate) is_cut_off: bool,
+    /// Whether a member with the content may have no connection to this node.
+    pub(crate) may_be_unconnected: bool,
 }
 
 /// A part of a content could not be read.
