@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use indicatif::HumanBytes;
-use meshwork::internals::doors::answers::files::FileTier;
+use meshwork::internals::doors::answers::files::{FileProviders, FileTier};
 use meshwork::internals::doors::answers::members::{DeliveryStatus, ReplicaState};
 use meshwork::internals::doors::answers::vectors::KeyCopies;
 use meshwork_sync::Key;
@@ -171,6 +171,29 @@ fn tier_line(content: &FileTier) -> String {
     format!("the content is {}, on {places}", content.tier.name())
 }
 
+/// Names the providers of a file, and the hops of their lookup.
+fn providers_line(providers: &FileProviders) -> String {
+    let members = providers.members.iter().map(|it| {
+        let has = match it.known_by.as_str() {
+            "answer" => "has it",
+            "record" => "announces it",
+            _ => "mirrors its folder",
+        };
+        let place = if it.nearby { ", nearby" } else { "" };
+        format!("{} ({has}{place})", output::one_line(&it.name))
+    });
+    let members = match providers.members.is_empty() {
+        true => "no member that is online".to_owned(),
+        false => Vec::from_iter(members).join(", "),
+    };
+
+    let lookup = match providers.hops {
+        Some(hops) => format!("the lookup took {}", output::counted(hops as usize, "hop")),
+        None => "this mesh is small, and needs no lookup".to_owned(),
+    };
+    format!("providers: {members}; {lookup}")
+}
+
 pub(crate) fn locate(folder: &Path, args: &WhereArgs) -> Result<(), Failure> {
     let path = ApiPath::of("where", &args.key).within(args.timeout);
     let copies: WithJson<KeyCopies> = NodeClient::open(folder)?.get(path)?;
@@ -214,6 +237,9 @@ pub(crate) fn locate(folder: &Path, args: &WhereArgs) -> Result<(), Failure> {
     output::line(output::spaced(table))?;
     if let Some(content) = &copies.content {
         output::line(tier_line(content))?;
+    }
+    if let Some(providers) = &copies.providers {
+        output::line(providers_line(providers))?;
     }
     let has = answer.replicas.len() + answer.keepers.len();
     if let Some(wanted) = answer.copies.filter(|wanted| has < usize::from(*wanted)) {

@@ -103,6 +103,34 @@ pub struct FileTier {
     pub copies: Vec<ContentCopy>,
 }
 
+/// The members from which this node can fetch the content of a file.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct FileProviders {
+    /// The providers, as far as they were found in time.
+    pub members: Vec<FileProvider>,
+    /// The hops of the longest lookup. It is absent if the mesh is too small to need lookups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hops: Option<u32>,
+}
+
+/// A member that has the content of a file, or has announced a folder with it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct FileProvider {
+    /// The id of the member.
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// The evidence: its own answer, its record of the content, or its mirror of a folder.
+    #[cfg_attr(test, schemars(extend("enum" = ["answer", "record", "mirror"])))]
+    pub known_by: String,
+    /// Whether its record names the network of this node.
+    pub nearby: bool,
+}
+
 /// Unfinished uploads on one node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::files::FileTier;
+use super::files::{FileProviders, FileTier};
 use super::members::KeyPlaces;
 
 /// The members that store a key.
@@ -24,6 +24,9 @@ pub struct KeyCopies {
     /// The places of the content, if the key is a file of more than 64 KiB in a mesh with cold storage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content: Option<FileTier>,
+    /// The sources of the content, if the key is a file of more than 64 KiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub providers: Option<FileProviders>,
 }
 
 /// The version of one copy of a key.

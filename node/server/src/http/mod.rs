@@ -33,6 +33,7 @@ mod documents;
 mod erasures;
 mod events;
 mod file_list;
+mod file_sources;
 mod files;
 mod fleet;
 mod folders;

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use axum::Extension;
 use meshwork_membership::NodeId;
 use meshwork_node::internals::access::Access;
-use meshwork_node::internals::files::FileEntry;
 use meshwork_node::internals::keys::{await_second_copy, locate_versions};
 use meshwork_node::internals::mesh::{copies_least, file_contents, unsafe_contents};
 use meshwork_node::internals::transfer::Contents;
@@ -14,11 +13,11 @@ use meshwork_protocol::{MemberStatus, Status};
 use meshwork_sync::{Copy, Key, Undelivered};
 use serde::Deserialize;
 
+use super::file_sources::file_sources;
 use super::request::options;
 use super::vectors::{describe, writer_names};
 use super::watch::parse;
 use super::{Door, DoorFailure, Json, JsonResult, KeyPath, Parameters};
-use crate::answers::files::{ContentCopy, FileTier};
 use crate::answers::members::{CopyStatus, DeliveryStatus, KeyPlaces, ReplicaState};
 use crate::answers::vectors::KeyCopies;
 
@@ -57,7 +56,7 @@ pub(super) async fn copied(
     Ok(Json(CopyStatus { only_here }))
 }
 
-fn replica(id: NodeId, status: &Status) -> ReplicaState {
+pub(super) fn replica(id: NodeId, status: &Status) -> ReplicaState {
     let id = id.to_string();
     let known = status.members.iter().find(|member| member.id == id);
     let name = known.map(|member| member.name.clone());
@@ -177,35 +176,15 @@ pub(super) async fn locate(
         keepers,
         copies: gathered.and_then(|of| of.copies),
     };
+    let sources = file_sources(&door.mesh, key, timeout).await;
+    let (content, providers) = sources.unzip();
     let mut copies = KeyCopies {
         places,
         versions,
         writers: BTreeMap::new(),
-        content: file_tier(&door.mesh, key, &status).await,
+        content: content.flatten(),
+        providers,
     };
     copies.writers = writer_names(&copies, &status, &access, &door.mesh).await;
     Ok(Json(copies))
-}
-
-/// Returns the tier of a long file, in a mesh with cold storage.
-async fn file_tier(mesh: &Mesh, key: Key, status: &Status) -> Option<FileTier> {
-    let contents = file_contents(mesh).filter(|it| it.tier_of(mesh.id()).is_some())?;
-    let entry = FileEntry::new(mesh.clone(), key, Options::default());
-    let file = entry.read().await.ok()??.into_latest();
-    let id = file.reference().map(|_| file.content_id())?;
-
-    let mut places = contents.places(&[id]).await.pop()?;
-    if contents.loans().has(id) && !places.holders.contains(&mesh.id()) {
-        places.holders.push(mesh.id());
-    }
-
-    let copies = places.holders.iter().filter_map(|holder| {
-        let ReplicaState { id, name, .. } = replica(*holder, status);
-        let tier = contents.tier_of(*holder)?;
-        Some(ContentCopy { id, name, tier })
-    });
-    Some(FileTier {
-        tier: contents.tier_at(&places)?,
-        copies: copies.collect(),
-    })
 }
