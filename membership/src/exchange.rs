@@ -112,7 +112,7 @@ impl Membership {
         matches!(self.joining.list, List::Known)
     }
 
-    fn take_list(&mut self) {
+    pub(crate) fn take_list(&mut self) {
         if !self.has_list() {
             self.joining.list = List::Known;
             self.learns_until = self.clocks.now + LIST_PATIENCE;
@@ -203,6 +203,11 @@ impl Membership {
         }
         if self.joining.again_at().is_none_or(|at| at > now) {
             return;
+        }
+        if self.has_list() {
+            // No list is exchanged with these seeds, so their answer would never come.
+            let seeds = core::mem::take(&mut self.joining.seeds).into_iter();
+            self.joining.seeds = seeds.filter(|it| self.gossips_with(*it)).collect();
         }
         let slowest = self.config.dead_probe_period.max(self.timing.base_period());
         self.joining.wait = self.joining.wait.saturating_mul(2).min(slowest);

@@ -95,6 +95,7 @@ mod down;
 mod exchange;
 mod expiry;
 mod myself;
+mod partial;
 mod probing;
 mod questions;
 mod reconcile;

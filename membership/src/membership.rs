@@ -59,6 +59,8 @@ pub struct Membership {
     pub(crate) sponsors: BTreeSet<NodeId>,
     /// See [`Membership::set_limited`].
     pub(crate) limited: BTreeSet<NodeId>,
+    /// See [`Membership::set_partial`].
+    pub(crate) partial: BTreeSet<NodeId>,
     pub(crate) dismissed: bool,
     /// Until this time after a start, the node catches up with events that it has missed.
     pub(crate) catches_up_until: Time,
@@ -169,6 +171,7 @@ impl Membership {
             joining: Joining::default(),
             sponsors: BTreeSet::new(),
             limited: BTreeSet::new(),
+            partial: BTreeSet::new(),
             dismissed: false,
             catches_up_until: Time::ZERO,
             learns_until: Time::ZERO,
@@ -248,7 +251,10 @@ impl Membership {
         from: NodeId,
         bytes: &[u8],
     ) -> Result<(), RejectMessage> {
-        let Message { purpose, claims } = Message::decode(bytes)?;
+        let Message {
+            purpose,
+            mut claims,
+        } = Message::decode(bytes)?;
         if from == self.me.id {
             return Err(RejectMessage::FromMyself);
         }
@@ -261,6 +267,10 @@ impl Membership {
         self.clocks.now = now;
         if let Some(record) = self.table.get_mut(from) {
             record.dealings_mut().heard = Some(now);
+        }
+        if self.has_partial_list() {
+            // The sender may run an earlier release, or may not have heard of the partial list.
+            claims.retain(|claim| claim.id == from || claim.id == self.me.id);
         }
         let before = self.table.sum();
         let repeats = self.timing.retransmits(self.size());
@@ -292,6 +302,7 @@ impl Membership {
             Purpose::Have { buckets, hashes } => self.handle_have(now, from, buckets, &hashes),
             Purpose::Want { hashes } => self.handle_want(now, from, &hashes),
             Purpose::ExchangeAsk { sum, known } => self.answer_exchange(now, from, sum, known),
+            Purpose::ExchangeAnswer if self.has_partial_list() => {}
             Purpose::ExchangeAnswer => self.handle_list(from),
             Purpose::ExchangePart | Purpose::Gossip => {}
         }
@@ -508,8 +519,12 @@ impl Membership {
     }
 
     pub(crate) fn send(&mut self, to: NodeId, message: &Message) {
-        let message = message.encode();
-        self.outputs.push_back(Output::Send { to, message });
+        let encoded = match self.gossips_with(to) {
+            true => Some(message.encode()),
+            false => self.confine(to, message).map(|it| it.encode()),
+        };
+        self.outputs
+            .extend(encoded.map(|message| Output::Send { to, message }));
     }
 
     pub(crate) fn emit(&mut self, event: Event) {
@@ -518,13 +533,20 @@ impl Membership {
 
     /// Spreads a claim by gossip.
     pub(crate) fn tell_all(&mut self, now: Time, claim: Claim) {
+        if self.has_partial_list() && claim.id != self.me.id {
+            return;
+        }
         self.gossip.push(claim);
         self.clocks.gossip.get_or_insert(now);
     }
 
     /// Returns random live members to which this node may send news.
     pub(crate) fn pick(&mut self, count: usize, but: NodeId) -> Vec<NodeId> {
-        let circle = circle(self.near.as_ref(), &self.spared, &self.table);
+        let mut circle = circle(self.near.as_ref(), &self.spared, &self.table);
+        if !self.partial.is_empty() && !self.has_partial_list() {
+            circle.to_mut().retain(|id| !self.partial.contains(id));
+            return Ring::pick_among(count, but, &circle, &mut self.rng);
+        }
         self.ring.pick(count, but, &circle, &mut self.rng)
     }
 
@@ -532,6 +554,10 @@ impl Membership {
     pub(crate) fn news_for(&mut self, to: NodeId, bytes_max: usize) -> Vec<Claim> {
         let times = self.timing.retransmits(self.size());
         let mut claims: Vec<_> = self.charge_against(to).into_iter().collect();
+        if !self.gossips_with(to) && !self.has_partial_list() {
+            // News that cannot be sent must not count as sent.
+            return claims;
+        }
         let used: usize = claims.iter().map(Claim::bytes).sum();
         claims.extend(self.gossip.take(bytes_max.saturating_sub(used), times));
         claims
@@ -557,7 +583,9 @@ impl Membership {
     fn spread(&mut self, now: Time) {
         self.refute_again(now);
         self.clocks.gossip = None;
-        for to in self.listeners() {
+        let listeners = self.listeners();
+        let has_listeners = !listeners.is_empty() || self.partial.is_empty();
+        for to in listeners {
             let claims = self.news_for(to, self.config.gossip_bytes_max);
             if !claims.is_empty() {
                 let purpose = Purpose::Gossip;
@@ -565,7 +593,7 @@ impl Membership {
             }
         }
         // If there is no receiver, the next member that appears resumes the gossip.
-        if !self.gossip.is_empty() && !self.circle().is_empty() {
+        if has_listeners && !self.gossip.is_empty() && !self.circle().is_empty() {
             self.clocks.gossip = Some(now + self.config.gossip_period.max(SHORTEST));
         }
     }

@@ -299,7 +299,7 @@ impl Membership {
         self.measured(from, measures.map(|asked| now.since(asked)));
         match purpose {
             Question::Ping => {
-                if !self.spared.speaks_first(&from) {
+                if !self.spared.speaks_first(&from) && !self.partial.contains(&from) {
                     self.reached.add(from);
                 }
                 if let Some(record) = self.table.get_mut(from) {

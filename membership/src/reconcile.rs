@@ -68,7 +68,8 @@ impl Membership {
     /// different one.
     pub(crate) fn compare_digest(&mut self, now: Time, from: NodeId, sum: u64) {
         let differs = sum != self.table.digest(&self.me);
-        if differs && self.table.get(from).is_some() && !self.exchanged_lately(now, from) {
+        let is_partner = self.table.get(from).is_some() && self.gossips_with(from);
+        if differs && is_partner && !self.exchanged_lately(now, from) {
             self.send_sums(now, from, Vec::new());
         }
     }

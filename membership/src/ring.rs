@@ -77,10 +77,7 @@ impl Ring {
         rng: &mut ChaCha8Rng,
     ) -> Vec<NodeId> {
         if live.len() <= count.saturating_mul(4) {
-            let mut all: Vec<_> = live.iter().copied().filter(|id| *id != but).collect();
-            all.shuffle(rng);
-            all.truncate(count);
-            return all;
+            return Self::pick_among(count, but, live, rng);
         }
         if self.order.len() > 2 * live.len() + 16 {
             self.rebuild(live, rng);
@@ -101,6 +98,19 @@ impl Ring {
             }
         }
         picked
+    }
+
+    /// Does the same by shuffling all of `live`, which leaves the order of the probes alone.
+    pub(crate) fn pick_among(
+        count: usize,
+        but: NodeId,
+        live: &BTreeSet<NodeId>,
+        rng: &mut ChaCha8Rng,
+    ) -> Vec<NodeId> {
+        let mut all: Vec<_> = live.iter().copied().filter(|id| *id != but).collect();
+        all.shuffle(rng);
+        all.truncate(count);
+        all
     }
 
     fn rebuild(&mut self, live: &BTreeSet<NodeId>, rng: &mut ChaCha8Rng) {
