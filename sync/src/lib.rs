@@ -160,6 +160,9 @@ pub mod internals {
     pub use crate::file_seal::{FILE_VERSION, file_body, sealed_file};
     pub use crate::forgery::{names_future_dot, shows_effect};
     pub use crate::planted::{HouseholdBug, NeighbourBug};
+    pub use crate::policy::excerpts::{
+        RecordExcerpt, RecordHashes, RecordNames, concerns_member, take_changed_records,
+    };
     pub use crate::policy::handovers::{RefuseHandover, hand_over, project_owners};
     pub use crate::policy::mesh_keys::{
         is_valid_issuer, issued_mesh_keys, note_mesh_key, was_valid_issuer,
@@ -167,6 +170,9 @@ pub mod internals {
     pub use crate::policy::mesh_links::note_old_target;
     pub use crate::policy::quotas::set_quota;
     pub use crate::policy::schemas::{store_schema, stored_schemas};
+    pub use crate::policy::visibility::{
+        erasures_for, has_partial_list, may_know, partial_members,
+    };
     pub use crate::project_owners::ProjectOwners;
     pub use crate::quota::rules::{QuotaLimits, QuotaRule};
     pub use crate::quota::table::QuotaTable;
@@ -175,7 +181,9 @@ pub mod internals {
         deadline_of_new, is_first_reader, may_bundle, take_new_bundles,
     };
     pub use crate::replication::figures::{has_second_copy, silent_peers};
-    pub use crate::replication::members::complete_if_alone;
+    pub use crate::replication::members::{
+        complete_if_alone, has_grants_record, set_partial_members,
+    };
     pub use crate::replication::quotas::{
         PendingData, has_room_for, judge_move, judge_pending, judge_transaction, largest_accounts,
         note_author, poll_usage_counted, quota_rules, weigh_change,

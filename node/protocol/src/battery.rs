@@ -135,6 +135,7 @@ impl Node {
         let hosts = self.possible_hosts();
         let others = self.others_of(MemberKind::OnBattery);
         let others = others.filter(|member| member.state.is_live());
+        let others = others.filter(|member| !self.partial.members.contains(&member.id));
         let is_guest = |guest: &NodeId| {
             let hosts = hosts_of(*guest, &hosts, 1, |_| true);
             hosts.near.contains(&self.me)
@@ -148,7 +149,7 @@ impl Node {
         // A node without any connection may wrongly believe that all other members are dead.
         let alone = self.links.is_alone();
         let all = self.all_members();
-        let all = all.filter(|member| is_member(member));
+        let all = all.filter(|it| is_member(it) && !self.partial.members.contains(&it.id));
         let all = all.filter(|member| alone || member.state.is_live());
         let (sleep, awake): (Vec<&Member>, Vec<&Member>) = all.partition(|m| is_on_battery(m));
         let ids = |members: Vec<&Member>| members.into_iter().map(|member| member.id).collect();

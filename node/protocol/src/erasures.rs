@@ -1,6 +1,7 @@
 //! Confirmations of erasures. Each member publishes a digest of those that it has carried out.
 
 use meshwork_membership::{Member, Meta, State, Time};
+use meshwork_sync::internals::erasures_for;
 use meshwork_sync::{ErasureState, Prefix, RefuseErasure, Terms};
 
 use super::node::Node;
@@ -26,11 +27,11 @@ impl Node {
     /// The names of the members that have not confirmed all erasures, including this node.
     #[doc(hidden)]
     pub fn pending_erasers(&self) -> Vec<(String, ErasureDelay)> {
-        let digest = self.replication.policies().erasures().digest();
+        let policies = self.replication.policies();
         let members = self
             .all_members()
             .filter(|it| it.state != State::Left && !self.is_removed(it.id));
-        let pending = members.filter(|it| confirmed(&it.meta) != digest);
+        let pending = members.filter(|it| confirmed(&it.meta) != erasures_for(policies, it.id));
         pending
             .map(|it| (it.meta.name.clone(), self.erasure_delay(it)))
             .collect()

@@ -20,7 +20,8 @@ use super::writer::writer_of;
 
 impl Node {
     /// Updates the entries of one member that has joined, has changed, or was dropped from the list.
-    pub(super) fn follow_member(&mut self, id: NodeId) {
+    pub(super) fn follow_member(&mut self, now: Time, id: NodeId) {
+        self.partial.note_member(now, id);
         self.kinds.update(id, self.membership.member(id));
     }
 
@@ -29,6 +30,7 @@ impl Node {
         debug_assert_eq!(self.outdated_kind(), None, "each change has an event");
 
         self.follow_shut_out(now);
+        self.follow_partial(now);
         self.follow_role(now);
         self.follow_last_copies();
         self.give_back_place(now);

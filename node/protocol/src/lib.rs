@@ -29,6 +29,7 @@ mod news;
 mod node;
 pub mod node_clock;
 mod pacing;
+mod partial;
 mod places;
 mod requests;
 mod room;

@@ -178,11 +178,21 @@ impl Node {
     /// The result has the same meaning as that of [`Node::look_at_lineage`].
     pub fn look_at_grants(&mut self, now: Time, peer: NodeId) -> Standing {
         self.lineages.need_grants.insert(peer);
-        if !self.replication.policies().lacks_grants(&peer) {
-            return Standing::Good;
+        if self.lacks_grants(&peer) {
+            self.tell_unadmitted(now);
+            return Standing::Void;
         }
-        self.tell_unadmitted(now);
-        Standing::Void
+
+        // Until its grants arrive, the peer may be one with a partial list.
+        if self.grants_of(peer).is_none() {
+            self.follow_partial(now);
+        }
+        Standing::Good
+    }
+
+    /// Returns the peers whose certificates show that they were admitted with limits.
+    pub(super) fn peers_with_limits(&self) -> impl Iterator<Item = NodeId> {
+        self.lineages.need_grants.iter().copied()
     }
 
     /// Returns the known members with their issuers, if these have changed since the last call.
@@ -377,9 +387,7 @@ impl Node {
     /// Informs the driver when the set of nodes with a void admission has changed.
     fn tell_unadmitted(&mut self, now: Time) {
         let refused = self.lineages.refused.keys().copied();
-        let policies = self.replication.policies();
-        let limited = self.lineages.need_grants.iter().copied();
-        let refused = refused.chain(limited.filter(|id| policies.lacks_grants(id)));
+        let refused = refused.chain(self.peers_with_limits().filter(|id| self.lacks_grants(id)));
         let unadmitted: BTreeSet<NodeId> = refused.chain(self.late(now)).collect();
         if unadmitted != self.lineages.unadmitted {
             self.lineages.unadmitted.clone_from(&unadmitted);

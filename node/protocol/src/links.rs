@@ -215,6 +215,12 @@ impl Links {
         self.up.is_empty()
     }
 
+    /// Returns the connected members that speak a version of the protocol.
+    pub(super) fn connected_since(&self, version: u16) -> impl Iterator<Item = NodeId> {
+        let up = self.up.iter();
+        up.filter_map(move |(peer, end)| end.terms.speaks(version).then_some(*peer))
+    }
+
     /// Whether some links may rest.
     pub(super) const fn keeps_to_few(&self) -> bool {
         self.near.is_some()
@@ -273,6 +279,11 @@ impl Links {
             .min()
     }
 
+    fn keep_to_all(&mut self) {
+        (self.near, self.widen_at, self.reach) = (None, None, 1);
+        self.helpers.clear();
+    }
+
     /// Stores the selected neighbours of this node.
     fn set_near(&mut self, now: Time, beside: Beside, members: usize) {
         let Beside {
@@ -289,18 +300,20 @@ impl Links {
     }
 
     /// Selects the relays through which this node seeks the members that it has not reached.
-    fn choose_helpers(&mut self, relays: &BTreeSet<NodeId>, suspects: &BTreeSet<NodeId>) {
+    fn choose_helpers(
+        &mut self,
+        relays_for: impl Fn(NodeId) -> BTreeSet<NodeId>,
+        suspects: &BTreeSet<NodeId>,
+    ) {
         let near = self.near.iter().flatten();
         let near = near.filter(|peer| !self.is_up(**peer) && self.widen_at.is_some());
         let unreached = near.chain(self.missed.difference(suspects));
-        let mut helpers: BTreeSet<NodeId> = unreached
-            .flat_map(|peer| relays_of(*peer, relays))
-            .collect();
+        let mut helpers: BTreeSet<NodeId> = unreached.flat_map(|peer| relays_for(*peer)).collect();
         for (peer, link) in &self.resting {
             let Some(waking) = link.waking.as_ref().filter(|waking| waking.is_slow) else {
                 continue;
             };
-            let mut relays = relays_of(*peer, relays);
+            let mut relays = relays_for(*peer);
             if !waking.is_urgent {
                 // A single relay is tried, if possible without a further dial.
                 let fits = |relay: &NodeId| !suspects.contains(peer) && !suspects.contains(relay);
@@ -319,6 +332,7 @@ impl Node {
     /// `instance` identifies the process of the member.
     pub fn handle_connected(&mut self, now: Time, peer: NodeId, terms: Terms, instance: u64) {
         self.links.now = now;
+        self.partial.note_link(now, peer);
         let (other, was_alone) = (FarEnd { instance, terms }, self.links.up.is_empty());
         if self.links.up.insert(peer, other).is_some() {
             // The member was reachable all the time. Unacknowledged messages are sent again.
@@ -384,6 +398,7 @@ impl Node {
     pub fn handle_disconnected(&mut self, now: Time, peer: NodeId) {
         self.links.now = now;
         self.links.sent_at.remove(&peer);
+        self.partial.note_link(now, peer);
         if self.links.up.remove(&peer).is_some() {
             self.links.lost_at.retain(|_, at| now < *at + SILENT_AFTER);
             self.links.lost_at.insert(peer, now);
@@ -406,6 +421,7 @@ impl Node {
         if !may_rest || !live.is_some_and(|member| member.state.is_live()) {
             return self.handle_disconnected(now, peer);
         }
+        self.partial.note_link(now, peer);
         if let Some(other) = self.links.up.remove(&peer) {
             self.rest(peer, other);
             let sent_at = self.links.sent_at.remove(&peer);
@@ -507,8 +523,11 @@ impl Node {
     /// Ends the resting links that no longer fit the member list, and stops seeking members that are
     /// not live. Returns whether one of these members was sought.
     fn end_outdated_links(&mut self, now: Time) -> bool {
+        let hidden = self.partial.members.iter().copied();
+        let hidden = BTreeSet::from_iter(hidden.filter(|id| self.is_hidden_from(id)));
+
         let (links, membership) = (&mut self.links, &self.membership);
-        let is_live = |member: &Member| member.state.is_live();
+        let is_live = |member: &Member| member.state.is_live() && !hidden.contains(&member.id);
         let is_gone = |peer: &NodeId| !membership.member(*peer).is_some_and(is_live);
         let was_missed = links.missed.extract_if(.., is_gone).count() > 0;
 
@@ -545,6 +564,7 @@ impl Node {
         let live = self.members().filter(|member| member.state.is_live());
         live.filter(|member| seek(&mut resting, &member.id).is_none())
             .filter(|member| !is_known(member.id) && !links.is_near(member.id))
+            .filter(|member| !self.is_hidden_from(&member.id))
             .map(|member| (member.id, self.presumed(member)))
             .collect()
     }
@@ -552,51 +572,53 @@ impl Node {
     /// Selects the members with which this node stays connected. Returns those that have to wait
     /// for their turn to be dialled.
     fn choose_links(&mut self, now: Time) -> BTreeMap<NodeId, State> {
-        let is_member = |member: &&Member| member.state != State::Left;
         self.follow_batteries();
+        let count = self.others();
         let links = &mut self.links;
         let before = links.near.clone();
-        let count = self.membership.members().filter(is_member).count();
         // A node without any connection may wrongly believe that all other members are dead.
         let alone = links.up.is_empty();
         let sleeps = |member: &&Member| links.spared.speaks_first(&member.id);
-        let members = self.membership.members().filter(is_member);
-        let members = members.filter(|member| alone || member.state.is_live());
-        let members = members.filter(|member| !sleeps(member));
+        let partial = &self.partial.members;
+        let members = self.membership.members();
+        let members = members.filter(|it| it.state != State::Left && (alone || it.state.is_live()));
+        let members = members.filter(|member| !sleeps(member) && !partial.contains(&member.id));
         let members: BTreeSet<NodeId> = members.map(|member| member.id).collect();
         let unconnected = members.len() - links.connected_among(&members).len();
         links.pacer.count_members(now, count, unconnected);
         // A mesh that grows quickly may be large in a moment.
-        let is_small = count < links.config.all_connected_max && !links.pacer.is_surge();
+        let is_few = count < links.config.all_connected_max && !links.pacer.is_surge();
+        // A member with a partial list must not be connected with all others.
+        let is_small = is_few && partial.is_empty();
         links.is_paced = !is_small && !alone && !links.spared.is_everybody();
         if is_small && links.spared == Spared::default() {
-            (links.near, links.widen_at, links.reach) = (None, None, 1);
-            links.helpers.clear();
+            links.keep_to_all();
             self.tell_near(now, before.as_ref());
             return BTreeMap::new();
         }
-        let steady = self.steady();
-        let steady = &steady & &members;
+        let steady = &self.steady() & &members;
         let relays = if steady.len() < RELAYS {
             &members
         } else {
             &steady
         };
-        let mut own = match steady.contains(&self.me) || self.links.spared.is_everybody() {
+        let hosts = self.possible_guest_hosts();
+        let is_hosted = self.links.spared.is_everybody() || self.has_partial_list();
+        let mut own = match steady.contains(&self.me) || is_hosted {
             true => BTreeSet::new(),
             false => relays_of(self.me, relays),
         };
         let links = &self.links;
         let (rings, reach) = (links.config.rings, links.reach);
         let (mut waiting, mut suspects) = (BTreeMap::new(), BTreeSet::new());
-        let mut beside = if is_small || links.spared.is_everybody() {
+        let mut beside = if self.has_partial_list() {
+            self.own_hosts(&hosts)
+        } else if is_small || links.spared.is_everybody() {
             self.beside_batteries()
         } else if alone {
             beside(self.me, &members, rings, reach, |_| false)
         } else {
-            let all = self.membership.members();
-            let all = all.filter(|it| it.state == State::Suspect && !links.is_up(it.id));
-            suspects = all.map(|member| member.id).collect();
+            suspects = self.unconnected_suspects();
             let limited = self.membership.limited();
             if !limited.is_empty() {
                 let may_answer = |id: &NodeId| !links.missed.contains(id) && !suspects.contains(id);
@@ -611,13 +633,25 @@ impl Node {
             beside
         };
         let own = own.into_iter().filter(|it| !waiting.contains_key(it));
+        let guests = self.guests().into_iter().chain(self.hosted_guests(&hosts));
         beside
             .near
-            .extend(own.chain(self.guests()).chain(self.site_links()));
+            .extend(own.chain(guests).chain(self.site_links()));
         self.links.set_near(now, beside, members.len());
-        self.links.choose_helpers(relays, &suspects);
+
+        let relays_for = |peer| match self.partial.members.contains(&peer) {
+            true => relays_of(peer, &hosts),
+            false => relays_of(peer, relays),
+        };
+        self.links.choose_helpers(relays_for, &suspects);
         self.tell_near(now, before.as_ref());
         waiting
+    }
+
+    fn unconnected_suspects(&self) -> BTreeSet<NodeId> {
+        let suspects = self.members().filter(|it| it.state == State::Suspect);
+        let unconnected = suspects.filter(|it| !self.links.is_up(it.id));
+        unconnected.map(|member| member.id).collect()
     }
 
     /// Returns the neighbours of a connected node in a large mesh, and the members to dial in turn.
@@ -715,6 +749,9 @@ impl Node {
         class: Class,
         frame: Vec<u8>,
     ) -> Option<Output> {
+        if self.is_hidden_from(&to) {
+            return None;
+        }
         let links = &mut self.links;
         if links.is_up(to) || (links.near.is_none() && !links.rests(to)) {
             if links.near.is_some() && class != Class::Gossip {

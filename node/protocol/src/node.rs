@@ -29,6 +29,7 @@ use super::kinds::KindIndex;
 use super::last_copies::LastCopies;
 use super::lineage::Lineages;
 use super::links::Links;
+use super::partial::PartialLists;
 use super::places::Newcomer;
 use super::servers::with_assigned_role;
 use super::stall::DiskWait;
@@ -56,6 +57,7 @@ pub struct Node {
     pub(super) links: Links,
     pub(super) sites: Sites,
     pub(super) directory: Directory,
+    pub(super) partial: PartialLists,
     /// Members to which this node introduces itself when they first connect. They come from a
     /// ticket, a command line or an earlier run.
     pub(super) seeds: BTreeSet<NodeId>,
@@ -251,10 +253,7 @@ impl Node {
         // stopped before it received another.
         let has_lost_list = remembered.len() < 2 && setup.founder != setup.id && takeover.is_none();
         let (identity, strong) = (setup.identity(), setup.strong());
-        let mut meta = setup.meta;
-        if let Some(store) = own.and_then(|own| own.meta.field(Meta::INSTEAD_OF)) {
-            meta.set_field(Meta::INSTEAD_OF, store)?;
-        }
+        let meta = with_taken_place(setup.meta, own)?;
         let config = setup.config;
         let replication = Replication::open(
             &identity,
@@ -295,6 +294,7 @@ impl Node {
             batches: SharedBatches::default(),
             links: Links::new(config.links, now),
             sites: Sites::default(),
+            partial: PartialLists::restore(&*store)?,
             directory: Directory::open(setup.id, config.links, &*store, setup.random_seed, now)?,
             seeds,
             wanted: BTreeMap::new(),
@@ -450,6 +450,7 @@ impl Node {
         }
         self.claims.handle_timeout(now);
         self.handle_directory_timeout(now);
+        self.handle_partial_timeout(now);
         self.review_takeover(now);
         self.take_place(now);
         self.say_steady(now);
@@ -476,6 +477,7 @@ impl Node {
             self.claims.poll_timeout(),
             self.links.poll_timeout(),
             self.directory.poll_timeout(),
+            self.partial.poll_timeout(),
             self.disk_wait.as_ref().map(DiskWait::poll_timeout),
         ];
         times.into_iter().flatten().min()
@@ -597,6 +599,7 @@ impl Node {
             self.pass_on(now);
         }
         self.pass_on_directory(now);
+        self.note_changed_records(now);
     }
 
     /// Forwards the outputs of the membership protocol.
@@ -613,18 +616,22 @@ impl Node {
                 meshwork_membership::Output::Event(event) => {
                     self.view_changed = true;
                     if let Some(id) = subject_of(&event) {
-                        self.follow_member(id);
+                        self.follow_member(now, id);
                     }
                     self.note_missed(now, &event);
                     self.outputs.push_back(Output::Member(event));
                 }
                 meshwork_membership::Output::Remember(member) => {
+                    if member.id == self.me {
+                        // No event reports a change of this node's own entry.
+                        self.partial.note_member(now, self.me);
+                    }
                     let key = member.id.as_bytes().to_vec();
                     self.replication
                         .put_record(Space::Members, key, Some(member.encode()));
                 }
                 meshwork_membership::Output::ForgetRemembered(id) => {
-                    self.follow_member(id);
+                    self.follow_member(now, id);
                     self.replication.forget_displaced([id]);
                     self.replication
                         .put_record(Space::Members, id.as_bytes().to_vec(), None);
@@ -688,6 +695,14 @@ impl Node {
             return Some(output);
         }
     }
+}
+
+/// Returns a description with the place that this node has taken in an earlier run.
+fn with_taken_place(mut meta: Meta, own: Option<&Remembered>) -> Result<Meta, InvalidMeta> {
+    if let Some(store) = own.and_then(|own| own.meta.field(Meta::INSTEAD_OF)) {
+        meta.set_field(Meta::INSTEAD_OF, store)?;
+    }
+    Ok(meta)
 }
 
 const fn ability(roles: u32) -> Ability {

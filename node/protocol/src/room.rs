@@ -51,7 +51,7 @@ pub enum StoreOwner {
     Member(NodeId),
     /// No member has this store any more.
     Gone,
-    /// This node has not received the list of members yet.
+    /// This node has only a part of the member list, or has not received it yet.
     Unknown,
 }
 
@@ -124,7 +124,7 @@ impl Node {
         let mut others = self.members().filter(|it| it.state != State::Left);
         match others.find(is_it) {
             Some(member) => StoreOwner::Member(member.id),
-            None if self.membership.has_list() => StoreOwner::Gone,
+            None if self.membership.has_list() && !self.has_partial_list() => StoreOwner::Gone,
             None => StoreOwner::Unknown,
         }
     }

@@ -41,6 +41,7 @@ impl Node {
             return;
         }
         sites.prefixes.clone_from(prefixes);
+        self.partial.note_mirrors(now);
         sites.codes.clear();
         for prefix in prefixes {
             let shorter = (0..=prefix.name.len()).map(|length| code(prefix, length));
@@ -85,6 +86,11 @@ impl Node {
             .handle_site(now, members.values().flatten().copied().collect());
         self.replication.handle_mirrors(&mirrors);
         self.sites.members = members;
+    }
+
+    /// Returns the hashes under which the mirrors of this node's prefixes publish them.
+    pub(super) fn site_codes(&self) -> impl Iterator<Item = &String> {
+        self.sites.codes.keys()
     }
 
     /// Returns the running members that publish a mirror of a key.

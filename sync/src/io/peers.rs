@@ -10,9 +10,11 @@ use meshwork_membership::{NodeId, Spared, Time};
 use crate::io::carriers::Carriers;
 use crate::io::pace::Pace;
 use crate::io::refused_keys::RefusedKeys;
+use crate::key::Prefix;
 use crate::link_flow::LinkFlow;
 use crate::message::{Message, Refusal};
 use crate::output::Refuser;
+use crate::policy::tokens::Grant;
 use crate::terms::Terms;
 use crate::version_limits::CONTINUED_SUMS_FROM;
 
@@ -92,6 +94,10 @@ pub(crate) struct Peers {
     pub(crate) short: BTreeSet<NodeId>,
     /// The store of each member.
     pub(crate) stores: BTreeMap<NodeId, ReplicaId>,
+    /// The members with a partial list, and their grants. This node may be one of them.
+    pub(crate) partial: BTreeMap<NodeId, Vec<Grant>>,
+    /// Whether `stores` may lack members, because this node has a partial list.
+    pub(crate) lacks_members: bool,
     pub(crate) carriers: Carriers,
     /// The terms that all members speak, including those that are offline.
     pub(crate) common: Terms,
@@ -140,7 +146,18 @@ impl Peers {
 
     /// Whether no member has this store any more, or carries its writes.
     pub(crate) fn is_gone(&self, store: &ReplicaId) -> bool {
-        !self.stores.is_empty() && !self.has_store(store) && !self.carriers.may_carry(store)
+        let knows_all = !self.stores.is_empty() && !self.lacks_members;
+        knows_all && !self.has_store(store) && !self.carriers.may_carry(store)
+    }
+
+    pub(crate) fn has_partial_list(&self, node: &NodeId) -> bool {
+        self.partial.contains_key(node)
+    }
+
+    /// Whether a peer may learn that this node is interested in a prefix.
+    pub(crate) fn may_learn_of(&self, peer: &NodeId, prefix: &Prefix) -> bool {
+        let grants = self.partial.get(peer);
+        grants.is_none_or(|grants| grants.iter().any(|it| it.touches(prefix)))
     }
 
     /// Whether each writer of a deleted sum is a replica, which knows of the deletion, or is gone.

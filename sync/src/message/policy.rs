@@ -237,7 +237,7 @@ impl Policy {
 }
 
 /// Whether a record from a peer is valid.
-pub(super) fn is_sound((name, policy): &(String, Policy)) -> bool {
+pub(crate) fn is_sound((name, policy): &(String, Policy)) -> bool {
     Key::new(name, b"*").is_ok() && policy.is_sound()
 }
 

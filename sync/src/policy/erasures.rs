@@ -48,6 +48,12 @@ impl Erasures {
         self.digest
     }
 
+    /// The digest on a node that knows only some of the paths.
+    pub(super) fn digest_of(&self, is_known: impl Fn(&str) -> bool) -> u64 {
+        let known = self.paths.iter().filter(|(path, _)| is_known(path));
+        known.fold(0, |digest, (_, (_, hash))| digest ^ hash)
+    }
+
     pub fn state(&self, path: &str) -> ErasureState {
         self.paths.get(path).map_or(ErasureState::Open, |it| it.0)
     }

@@ -18,12 +18,13 @@ use crate::policy::namespaces::{
 use crate::policy::quotas::rule_in;
 use crate::policy::removed_members::LIST_RECORD;
 use crate::policy::retention::COLLECTS_GRANTS;
-use crate::policy::rights::{is_of_member, record_of};
+use crate::policy::rights::{is_of_member, node_of, record_of};
 use crate::policy::token_ends::{
     ERASURES_MAX, LISTS_MAX, MEMBERS_MAX, MEMBERS_RESERVED, OWNERS_MAX, QUOTAS_MAX, RECORDS_MAX,
     REVOKED_MAX,
 };
 use crate::policy::tokens::{FORGOTTEN_AFTER_MS, is_token};
+use crate::policy::visibility::{Viewer, Visibility};
 use crate::policy::{Administration, Policies};
 use crate::records;
 use crate::records::meta;
@@ -49,7 +50,7 @@ impl Policies {
     }
 
     /// Merges a record. Returns its new state if it has changed.
-    fn learn_policy(
+    pub(super) fn learn_policy(
         &mut self,
         name: String,
         policy: Policy,
@@ -66,6 +67,9 @@ impl Policies {
             return None;
         }
         let known = known.clone();
+        if !io.peers.partial.is_empty() {
+            self.changed.insert(name.clone());
+        }
         self.namespaces.views_revision += u64::from(known.said_at(Policy::VIEW) != view_at);
         let key = [meta::NAMESPACE, name.as_bytes()].concat();
         io.put_meta(key, records::encode(&known));
@@ -103,9 +107,12 @@ impl Policies {
     /// Sends the reopened paths to a new peer, ahead of their keys. If its data folder was restored
     /// from an old copy, it would otherwise erase these.
     pub(crate) fn send_reopened(&self, peer: NodeId, io: &mut Io) {
+        let viewer = io.peers.has_partial_list(&peer);
+        let viewer = viewer.then(|| Viewer::new(self, peer));
         let names = self
             .erasures()
             .paths(ErasureState::Open)
+            .filter(|path| viewer.as_ref().is_none_or(|it| it.is_erased_by(path)))
             .map(|path| erasures::record_of(path));
         let records: Vec<_> = names
             .map(|name| (name.clone(), self.policy(&name)))
@@ -119,6 +126,14 @@ impl Policies {
             let digest = self.namespaces.digest();
             let wall_ms = io.own_ms().unwrap_or_default();
             io.send(peer, Message::SameNamespaces { digest, wall_ms });
+        }
+    }
+
+    /// Sends a peer all records that it accepts, because they were withheld until now.
+    pub(crate) fn send_withheld(&self, peer: NodeId, io: &mut Io) {
+        if io.is_connected(&peer) {
+            let all = self.useful_to(&peer, self.namespaces.records.iter(), io);
+            send_policies(peer, &all, io);
         }
     }
 
@@ -158,11 +173,19 @@ impl Policies {
     pub(crate) fn receive_policies(
         &mut self,
         from: NodeId,
-        records: Vec<(String, Policy)>,
+        mut records: Vec<(String, Policy)>,
         io: &mut Io,
     ) {
         let wall_ms = io.own_ms().unwrap_or_default();
         let mut news = Vec::new();
+        if io.peers.has_partial_list(&io.me) {
+            // The sender may run an earlier release, or may not have heard of the partial list.
+            let viewer = Viewer::new(self, io.me);
+            records.retain(|(name, policy)| match node_of(name) {
+                Some(node) => node == io.me,
+                None => viewer.visibility(name, policy) == Visibility::Whole,
+            });
+        }
         for (name, policy) in records {
             if let Some(policy) = self.accepted_from(&from, &name, policy)
                 && !policy.is_over(wall_ms)
@@ -187,7 +210,9 @@ impl Policies {
                 && self.rights.are_limited(peer)
                 && !io.peers.spared.speaks_first(peer)
         };
+        let subjects = BTreeSet::from_iter(news.iter().filter_map(|(name, _)| node_of(name)));
         let links = io.peers.links.iter();
+        let links = links.filter(|(it, _)| !io.peers.has_partial_list(it) || subjects.contains(it));
         let told = links.filter(|(peer, link)| {
             Some(**peer) != from && (io.peers.is_near(peer) || follows(peer, link))
         });
@@ -206,7 +231,16 @@ impl Policies {
         io: &Io,
     ) -> Vec<(String, Policy)> {
         let own = [peer, &io.me].map(record_of);
-        let takes_all = !self.rights.are_limited(peer);
+        if io.peers.has_partial_list(peer) {
+            // All other records reach such a member in excerpts.
+            let [of_peer, _] = own;
+            let records = records.filter(|(name, _)| **name == of_peer);
+            return records
+                .map(|(name, it)| (name.clone(), it.clone()))
+                .collect();
+        }
+
+        let takes_all = !self.rights.are_limited(peer) && !io.peers.has_partial_list(&io.me);
         records
             .filter_map(|(name, it)| match takes_all || own.contains(name) {
                 true => Some((name.clone(), it.clone())),

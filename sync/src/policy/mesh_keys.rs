@@ -3,7 +3,7 @@
 //! Such a key has the record of a member, with one further field. Earlier releases pass this field
 //! on, and treat the key as a machine that has never started.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_membership::NodeId;
 
@@ -48,5 +48,13 @@ pub fn was_valid_issuer(
     for (name, record) in saved {
         rights.learn(name, record);
     }
-    is_valid_issuer(&Policies { namespaces, rights }, key, chain)
+    is_valid_issuer(
+        &Policies {
+            namespaces,
+            rights,
+            changed: BTreeSet::new(),
+        },
+        key,
+        chain,
+    )
 }

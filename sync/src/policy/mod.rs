@@ -9,6 +9,8 @@
 //! 4. Every node enforces the records by itself: it refuses changes and questions of a member whose
 //!    [rights] do not allow them.
 //!
+//! A member with a partial list gets [excerpts] instead of steps 2 and 3.
+//!
 //! **Invariant:** records merge in any order. Each field is a last-writer-wins register, and ties
 //! go to the greater value. A removed member, a strong namespace and a revoked token stay so for
 //! good.
@@ -18,6 +20,7 @@ mod claims;
 pub(crate) mod enrolments;
 pub(crate) mod erasing;
 pub(crate) mod erasures;
+pub(crate) mod excerpts;
 pub(crate) mod gossip;
 pub(crate) mod handovers;
 pub(crate) mod members;
@@ -37,6 +40,9 @@ pub(crate) mod tenure;
 pub(crate) mod tickets;
 pub(crate) mod token_ends;
 pub(crate) mod tokens;
+pub(crate) mod visibility;
+
+use std::collections::BTreeSet;
 
 use crate::io::Io;
 use crate::policy::namespaces::Namespaces;
@@ -49,6 +55,8 @@ use crate::store::{ReadStore, Store};
 pub struct Policies {
     namespaces: Namespaces,
     pub(crate) rights: Rights,
+    /// See [`excerpts::take_changed_records`].
+    changed: BTreeSet<String>,
 }
 
 /// Changes of the [`Policies`], which apply to all nodes.
@@ -67,6 +75,7 @@ impl Policies {
         Ok(Self {
             rights: Rights::of_records(&namespaces),
             namespaces,
+            changed: BTreeSet::new(),
         })
     }
 }

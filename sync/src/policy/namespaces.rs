@@ -55,13 +55,21 @@ impl Namespaces {
         let mut namespaces = Self::default();
         for (name, policy) in found.iter().filter_map(read) {
             namespaces.ends.note(&name, &policy);
-            namespaces.erasures.note(&name, &policy);
-            if let Some((project, home)) = handover_in(&name, &policy) {
-                namespaces.erasures.set_owner(&project, &home);
-            }
             *namespaces.entry(name) = policy;
         }
+        namespaces.reread_erasures();
         Ok(namespaces)
+    }
+
+    /// Derives the erasures and the owners of projects from the records.
+    pub(super) fn reread_erasures(&mut self) {
+        self.erasures = Arc::default();
+        for (name, policy) in &self.records {
+            self.erasures.note(name, policy);
+            if let Some((project, home)) = handover_in(name, policy) {
+                self.erasures.set_owner(&project, &home);
+            }
+        }
     }
 
     /// Returns a record, which is created if necessary.
@@ -85,7 +93,12 @@ impl Namespaces {
     }
 
     pub(super) fn remove(&mut self, name: &str) {
-        self.members -= usize::from(self.records.remove(name).is_some() && is_of_member(name));
+        if self.records.remove(name).is_some() {
+            self.members -= usize::from(is_of_member(name));
+            self.erasure_records -= usize::from(name.starts_with(ERASURE_RECORD));
+            self.quota_records -= usize::from(name.starts_with(QUOTA_RECORD));
+            self.owner_records -= usize::from(name.starts_with(OWNER_RECORD));
+        }
         self.ends.remove(name);
         self.digest.take();
     }

@@ -68,9 +68,13 @@ impl Policies {
     /// been collected.
     #[must_use]
     pub fn lacks_grants(&self, node: &NodeId) -> bool {
-        let record = || self.namespaces.records.get(&record_of(node));
-        self.namespaces.contains(COLLECTS_GRANTS)
-            && record().is_none_or(|record| record.said(Policy::GRANTS).is_none())
+        self.namespaces.contains(COLLECTS_GRANTS) && !self.has_had_grants(node)
+    }
+
+    /// Whether a member has ever had grants, according to the records of this node.
+    pub(crate) fn has_had_grants(&self, node: &NodeId) -> bool {
+        let record = self.namespaces.records.get(&record_of(node));
+        record.is_some_and(|record| record.said(Policy::GRANTS).is_some())
     }
 
     /// Whether the mesh collects records on which earlier releases rely to restrict a machine.

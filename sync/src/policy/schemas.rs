@@ -8,7 +8,7 @@ use crate::policy::{Administration, Policies};
 
 impl Policy {
     /// A pattern with its schema. The value is empty after its removal.
-    const SCHEMA: u16 = 30;
+    pub(super) const SCHEMA: u16 = 30;
 }
 
 /// Returns the definitions of all schemas.

@@ -9,7 +9,7 @@ use crate::message::policy::Policy;
 use crate::policy::access::AddToken;
 use crate::policy::{Administration, Policies};
 
-const TICKET_RECORD: &str = "meshwork.token.ticket-";
+pub(super) const TICKET_RECORD: &str = "meshwork.token.ticket-";
 
 /// The record of a ticket.
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ pub struct StoredTicket {
 }
 
 impl Policy {
-    const TICKET: u16 = 25;
+    pub(super) const TICKET: u16 = 25;
     const TICKET_REVOKED: u16 = 26;
 }
 

@@ -44,6 +44,9 @@ pub enum Right {
     Append,
     /// Replicate keys into another mesh. A token with this right can do nothing else.
     Link,
+    /// Know only a part of the member list: the replicas, the voters, and the members that share keys
+    /// with this one. It applies only to a limited member, and allows no access to keys.
+    PartialList,
 }
 
 /// The record of a token, which all nodes know.
@@ -70,6 +73,7 @@ impl From<u8> for Right {
             4 => Self::Admin,
             5 => Self::Append,
             6 => Self::Link,
+            7 => Self::PartialList,
             other => Self::Other(other),
         }
     }
@@ -84,12 +88,19 @@ impl From<Right> for u8 {
             Right::Admin => 4,
             Right::Append => 5,
             Right::Link => 6,
+            Right::PartialList => 7,
             Right::Other(number) => number,
         }
     }
 }
 
 impl Grant {
+    /// Gives a limited member a [partial member list](Right::PartialList). Add it to its other grants.
+    pub const PARTIAL_LIST: Self = Self {
+        right: Right::PartialList,
+        within: None,
+    };
+
     /// Whether the grant includes a right to these keys.
     ///
     /// `None` stands for all keys, or for a right that does not concern keys. Only
@@ -132,13 +143,19 @@ impl Grant {
         (is_open || self.right == Right::Admin) && self.means(right) && within.is_none_or(covers)
     }
 
+    /// Whether the grant includes a right to any key under a prefix.
+    pub(crate) fn touches(&self, keys: &Prefix) -> bool {
+        let overlaps = |within: &Prefix| within.contains(keys) || keys.contains(within);
+        self.means(Right::Read) && self.within.as_ref().is_none_or(overlaps)
+    }
+
     /// Whether the grant includes a right, for any keys.
-    fn means(&self, right: Right) -> bool {
+    pub(super) fn means(&self, right: Right) -> bool {
         match self.right {
             Right::Admin => true,
             Right::Write => matches!(right, Right::Read | Right::Write | Right::Append),
             Right::Read | Right::Invite | Right::Append | Right::Link => right == self.right,
-            Right::Other(_) => false,
+            Right::PartialList | Right::Other(_) => false,
         }
     }
 }
@@ -151,6 +168,7 @@ impl fmt::Display for Grant {
             Right::Write => "write",
             Right::Append => "append to",
             Right::Link => "link",
+            Right::PartialList => return f.write_str("know a partial member list"),
             Right::Invite => return f.write_str("invite"),
             Right::Admin => return f.write_str("do everything"),
             Right::Other(_) => return f.write_str("use a right of a later release"),

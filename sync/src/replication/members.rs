@@ -142,6 +142,43 @@ impl Replication {
     }
 }
 
+/// Sets the members from which this node withholds the facts about other customers. If it is among them
+/// itself, it never takes an unknown member for a departed one.
+pub fn set_partial_members(engine: &mut Replication, members: &BTreeSet<NodeId>) {
+    let node = &mut engine.node;
+    let partial = &mut node.io.peers.partial;
+    let released = partial.extract_if(.., |id, _| !members.contains(id));
+    let released = Vec::from_iter(released.map(|(id, _)| id));
+
+    let mut changed = released.clone();
+    for id in members {
+        let grants = node.policies.grants_of(id).unwrap_or_default();
+        if partial.get(id).is_none_or(|known| known != grants) {
+            partial.insert(*id, grants.to_vec());
+            changed.push(*id);
+        }
+    }
+    node.io.peers.lacks_members = members.contains(&node.io.me);
+
+    for peer in changed {
+        node.watch.send_subscription(peer, &mut node.io);
+    }
+    for peer in &released {
+        node.policies.send_withheld(*peer, &mut node.io);
+    }
+    if released.contains(&node.io.me) {
+        for peer in node.io.peers.near_peers() {
+            node.policies.compare_policies(peer, &mut node.io);
+        }
+    }
+}
+
+/// Whether a member has a record with grants, even if they were lifted.
+#[must_use]
+pub fn has_grants_record(policies: &Policies, member: &NodeId) -> bool {
+    policies.has_had_grants(member)
+}
+
 /// Lets the partitions of the only storing member count, for which no backfill can ever begin. The
 /// caller must know the whole member list.
 pub fn complete_if_alone(engine: &mut Replication) {

@@ -198,9 +198,11 @@ impl Watch {
     }
 
     fn prefixes_at(&self, peer: NodeId, io: &Io) -> Vec<Prefix> {
-        match self.sources.includes(&peer, io) {
-            true => self.feed.prefixes(io.config.watches_per_peer_max),
-            false => Vec::new(),
+        if !self.sources.includes(&peer, io) {
+            return Vec::new();
         }
+        let mut prefixes = self.feed.prefixes(io.config.watches_per_peer_max);
+        prefixes.retain(|it| io.peers.may_learn_of(&peer, it));
+        prefixes
     }
 }

@@ -145,6 +145,8 @@ pub struct Strong {
     bulk: Frames,
     bulk_outputs: VecDeque<StrongOutput>,
     guests: Guests,
+    /// The members with a partial list.
+    partial: BTreeSet<NodeId>,
     surveys: Surveys,
     outputs: VecDeque<StrongOutput>,
 }
@@ -220,6 +222,7 @@ impl Strong {
             bulk: Frames::default(),
             bulk_outputs: VecDeque::new(),
             guests: Guests::default(),
+            partial: BTreeSet::new(),
             surveys: Surveys::default(),
             outputs: VecDeque::new(),
         };
@@ -483,6 +486,9 @@ impl Strong {
     }
 
     fn send(&mut self, to: NodeId, message: &Message) {
+        let redacted = self.redact(to, message);
+        let message = redacted.as_ref().unwrap_or(message);
+
         let lane = Lane::of(encoded_bytes(message), self.client.flows.of(&to));
         self.send_in(lane, to, message);
     }

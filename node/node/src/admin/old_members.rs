@@ -52,6 +52,13 @@ impl EnforcedSetting {
         otherwise: "have room for 256 quotas",
     };
 
+    /// The partial member lists of limited members.
+    pub const PARTIAL_LISTS: Self = Self {
+        protocol: Terms::V7,
+        release: "0.4.0",
+        otherwise: "tell each member about all others",
+    };
+
     /// Names the members that ignore this setting, including those that are down.
     pub async fn warning(self, mesh: &Mesh) -> Option<String> {
         let mut old = mesh

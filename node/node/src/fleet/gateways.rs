@@ -6,6 +6,7 @@
 use meshwork_leaf_core::Gateways;
 use meshwork_membership::NodeId;
 use meshwork_protocol::{Clock, Node};
+use meshwork_sync::internals::has_partial_list;
 use meshwork_sync::{Grant, Prefix, Right, SETTLED};
 
 use super::records::{NAMESPACE, REVOKED, ROSTER, SITE};
@@ -15,6 +16,8 @@ use crate::mesh::Mesh;
 
 const NOT_COVERED: &str = "a gateway must be a limited member, and its rights must cover those of the leaves: see `meshwork members limit --help`";
 const GATEWAYS_MAX: usize = 8;
+/// The number of mirrored prefixes from which no name is added, so that room remains for others.
+const NAMES_MIRRORED_MAX: usize = 224;
 
 fn record_grant(right: Right, name: &str) -> Grant {
     let (namespace, name) = (NAMESPACE.into(), name.into());
@@ -162,15 +165,36 @@ impl Mesh {
         .await
     }
 
+    /// Mirrors the roster entry of a leaf, if this node is a gateway that mirrors no others.
+    pub(super) async fn mirror_name(&self, entry: Prefix) -> Option<()> {
+        let me = self.id();
+        self.call(move |node, _| {
+            let mirrored = node.replication().kept_prefixes();
+            let is_due = !mirrored.contains_key(&entry) && mirrored.len() < NAMES_MIRRORED_MAX;
+
+            if is_due
+                && has_partial_list(node.replication().policies(), &me)
+                && let Err(error) = node.replication_mut().keep_prefix(entry)
+            {
+                tracing::warn!(%error, "this gateway needs its uplink to serve a named leaf");
+            }
+        })
+        .await
+    }
+
     /// Mirrors the keys with which this node serves its sites, until it stops.
     pub(super) async fn mirror_sites(&self) -> Option<()> {
         let (mut settings, me) = (self.setting_changes().await?, self.id());
         loop {
             self.call(move |node, _| {
+                // The roster has the names of the leaves of all customers.
+                let is_partial = has_partial_list(node.replication().policies(), &me);
+                let hidden = is_partial.then(|| record_grant(Right::Read, ROSTER));
+
                 for site in sites_of(node, me) {
                     let records = shared_grants()
                         .into_iter()
-                        .filter(|it| it.right == Right::Read);
+                        .filter(|it| it.right == Right::Read && Some(it) != hidden.as_ref());
                     let records = records.chain([record_grant(Right::Write, &site.area())]);
                     let read = records
                         .chain(site.grants)

@@ -294,7 +294,7 @@ impl HolderService {
         let is_stored = aim.is_some_and(|it| !it.is_lent());
         if result == CareResult::Safe && is_stored && self.tools.contents.loans().has(id) {
             // The file of a synced folder replaces a cached copy.
-            self.handle_errand(HolderErrand::Spare(id));
+            self.spare(id);
         }
 
         let is_eviction = aim == Some(HolderAim::Evict);
@@ -463,12 +463,7 @@ impl HolderService {
             HolderErrand::Purged(id) => {
                 self.tasks.spawn_blocking(move || tools.review(id));
             }
-            HolderErrand::Spare(id) if self.survey.is_some() && self.plan.ledger.is_cached(id) => {
-                let content = ListedContent { id, is_whole: true };
-                self.schedule.add(Instant::now(), content, HolderAim::Free);
-            }
-            // The mesh stores the content on this node in any case.
-            HolderErrand::Spare(_) => {}
+            HolderErrand::Spare(id) => self.spare(id),
             HolderErrand::Holders { id, answer } => reply(answer, self.plan.likely_holders(id)),
             HolderErrand::Providers(wish) => self.spawn(tools.connect_providers(wish)),
             HolderErrand::Offer(file, id) => self.spawn(tools.offer(file, id)),
@@ -496,6 +491,14 @@ impl HolderService {
         self.plan.note_written(id);
         let content = ListedContent { id, is_whole: true };
         self.schedule.add(now, content, aim);
+    }
+
+    /// Frees the room of a content, unless the mesh stores it on this node in any case.
+    fn spare(&mut self, id: ContentId) {
+        if self.survey.is_some() && self.plan.ledger.is_cached(id) {
+            let content = ListedContent { id, is_whole: true };
+            self.schedule.add(Instant::now(), content, HolderAim::Free);
+        }
     }
 
     fn note_fetched(&mut self, id: ContentId, bytes: u64) {

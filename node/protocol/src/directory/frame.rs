@@ -4,6 +4,7 @@ use meshwork_dht::kademlia::RejectMessage;
 use serde::{Deserialize, Serialize};
 
 use super::subject::Subject;
+use crate::partial::{ExcerptRequest, ListExcerpt};
 
 /// A frame of the directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,7 +15,14 @@ pub(crate) enum DirectoryFrame {
         message: Vec<u8>,
         /// The subject that a limited member asks about. A hash is no permission.
         subject: Option<Subject>,
+        /// The members that an answer names, for a receiver with a partial list.
+        introduced: Option<ListExcerpt>,
     },
+    /// A member with a partial list asks an administrator for its changes.
+    AskExcerpt(ExcerptRequest),
+    Excerpt(ListExcerpt),
+    /// The receiver should ask again.
+    ExcerptChanged,
 }
 
 /// The directory has refused a frame because of a fault of the peer.
@@ -26,6 +34,12 @@ pub enum RejectDirectory {
     /// The frame cannot be decoded, or is too long.
     #[error("a malformed frame of the directory")]
     Malformed,
+    /// The sender may not send or request an excerpt of the member list.
+    #[error("an excerpt of the member list is not allowed")]
+    NotAllowed,
+    /// The sender has requested its excerpt a moment ago. It may repeat the request later.
+    #[error("an excerpt was requested a moment ago")]
+    TooSoon,
     /// The Kademlia core refused the message.
     #[error(transparent)]
     Routing(#[from] RejectMessage),
@@ -33,7 +47,8 @@ pub enum RejectDirectory {
 
 /// The first byte of each frame. It differs from those of replication, claims and the strong group.
 const FRAME_VERSION: u8 = 0xc2;
-const FRAME_BYTES_MAX: usize = 1 << 20;
+/// The first request of a member that had the whole list of a full mesh fits into this.
+const FRAME_BYTES_MAX: usize = 4 << 20;
 
 /// Whether a frame belongs to the directory.
 #[must_use]

@@ -17,12 +17,13 @@ mod routers;
 mod subject;
 
 use core::time::Duration;
+use std::collections::BTreeSet;
 
 use meshwork_dht::kademlia::{self, Config, Kademlia, Mode, sought_key};
 use meshwork_membership::{NodeId, Time};
 use meshwork_sync::{ReadStore, Store};
 
-use self::frame::DirectoryFrame;
+pub(crate) use self::frame::DirectoryFrame;
 pub use self::frame::{RejectDirectory, is_directory_frame};
 use self::lookups::Lookups;
 pub use self::lookups::{FoundProvider, ProviderReport, ProviderSearch};
@@ -108,9 +109,16 @@ pub fn set_network(node: &mut Node, now: Time, network: u64) {
 }
 
 impl Node {
-    /// Whether the mesh is so large that this node cannot simply ask all members for a content.
+    /// Whether this node, or one with a partial list, cannot simply ask all members for a content.
     fn needs_directory(&self) -> bool {
-        has_directory(self.membership.me()) && self.others() >= self.directory.large_from
+        let is_large = self.others() >= self.directory.large_from;
+        has_directory(self.membership.me()) && (is_large || !self.partial.members.is_empty())
+    }
+
+    /// Returns the routers in the buckets.
+    pub(crate) fn bucket_contacts(&mut self, now: Time) -> BTreeSet<NodeId> {
+        self.read_routers(now);
+        self.directory.core.contacts().collect()
     }
 
     pub(crate) fn handle_directory_frame(
@@ -119,7 +127,33 @@ impl Node {
         from: NodeId,
         frame: &[u8],
     ) -> Result<(), RejectDirectory> {
-        let DirectoryFrame::Routing { message, subject } = DirectoryFrame::decode(frame)?;
+        match DirectoryFrame::decode(frame)? {
+            DirectoryFrame::Routing {
+                message,
+                subject,
+                introduced,
+            } => {
+                if let Some(introduced) = introduced.filter(|_| self.has_partial_list()) {
+                    self.apply_excerpt(now, from, introduced)?;
+                }
+                self.handle_routing(now, from, &message, subject)
+            }
+            DirectoryFrame::AskExcerpt(request) => self.answer_guest(now, from, request),
+            DirectoryFrame::Excerpt(excerpt) => self.handle_excerpt(now, from, excerpt),
+            DirectoryFrame::ExcerptChanged => {
+                self.handle_excerpt_changed(now, from);
+                Ok(())
+            }
+        }
+    }
+
+    fn handle_routing(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        message: &[u8],
+        subject: Option<Subject>,
+    ) -> Result<(), RejectDirectory> {
         self.read_routers(now);
 
         let policies = self.replication.policies();
@@ -130,7 +164,7 @@ impl Node {
             readable: readable.as_ref().map(Subject::record_key),
         };
         let core = &mut self.directory.core;
-        Ok(core.handle_message(now, from, &message, &rules)?)
+        Ok(core.handle_message(now, from, message, &rules)?)
     }
 
     pub(crate) fn handle_directory_timeout(&mut self, now: Time) {
@@ -151,11 +185,16 @@ impl Node {
     pub(crate) fn pass_on_directory(&mut self, now: Time) {
         while let Some(output) = self.directory.core.poll_output() {
             match output {
-                kademlia::Output::Send { to, message, .. } => {
+                kademlia::Output::Send { to, message, named } => {
                     let key = sought_key(&message);
                     let subject = key.and_then(|key| self.directory.lookups.subject_of(key));
                     let subject = subject.filter(|_| self.is_limited()).cloned();
-                    self.send_directory_frame(to, &DirectoryFrame::Routing { message, subject });
+                    let frame = DirectoryFrame::Routing {
+                        message,
+                        subject,
+                        introduced: self.introduce(to, &named),
+                    };
+                    self.send_directory_frame(to, &frame);
                 }
                 kademlia::Output::Found { lookup, providers } => {
                     self.directory.lookups.handle_found(lookup, providers);
@@ -168,7 +207,7 @@ impl Node {
         }
     }
 
-    fn send_directory_frame(&mut self, to: NodeId, frame: &DirectoryFrame) {
+    pub(crate) fn send_directory_frame(&mut self, to: NodeId, frame: &DirectoryFrame) {
         self.outputs.push_back(Output::Send {
             to,
             class: Class::Data,

@@ -35,6 +35,12 @@ pub(super) const OFFERS_MAX: usize = FOLDERS_MAX + CONTENTS_MAX;
 /// Prefix of the records in the store. The hash of a content follows.
 const RECORD: &[u8] = b"offered/";
 
+impl OfferedContent {
+    fn encode(&self) -> Vec<u8> {
+        postcard::to_allocvec(self).expect("its fields have known lengths")
+    }
+}
+
 impl Offers {
     /// Reads the contents of an earlier run. A damaged record only costs a hint.
     pub(super) fn restore(store: &dyn Store) -> Result<Self, ReadStore> {
@@ -94,9 +100,11 @@ pub fn offer_content(node: &mut Node, now: Time, file: Key, root: [u8; 32], byte
         withdraw_content(node, now, excess);
     }
 
-    let encoded = postcard::to_allocvec(&offered).expect("its fields have known lengths");
-    node.replication
-        .put_record(Space::Meta, [RECORD, &root].concat(), Some(encoded));
+    node.replication.put_record(
+        Space::Meta,
+        [RECORD, &root].concat(),
+        Some(offered.encode()),
+    );
     node.change_offers(now);
 }
 

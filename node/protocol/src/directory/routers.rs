@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meshwork_base::splitmix::mix;
 use meshwork_dht::kademlia::{Mode, PeerRules, RecordKey};
 use meshwork_membership::{Member, MemberRole, Membership, NodeId, Time};
+use meshwork_sync::internals::may_know;
 use meshwork_sync::{Policies, Terms};
 
 use crate::battery::{is_metered, is_on_battery};
@@ -60,7 +61,8 @@ impl PeerRules for MemberRules<'_> {
         let has_right = is_own_lookup || is_unlimited || self.readable == Some(key);
 
         // A member on a metered network sends no contents.
-        has_right && !self.membership.member(provider).is_some_and(is_metered)
+        let sends = !self.membership.member(provider).is_some_and(is_metered);
+        has_right && sends && may_know(self.policies, &asker, &provider)
     }
 }
 

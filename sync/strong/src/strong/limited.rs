@@ -52,6 +52,22 @@ impl Strong {
         taken
     }
 
+    /// Sets the members with a partial list, which must not learn the names of all strong namespaces.
+    pub fn set_partial(&mut self, partial: BTreeSet<NodeId>) {
+        self.partial = partial;
+    }
+
+    /// Returns a roster without its namespaces, if it goes to a member with a partial list. The member
+    /// finds its own strong namespaces among their settings.
+    pub(super) fn redact(&self, to: NodeId, message: &Message) -> Option<Message> {
+        let Message::Roster(roster) = message else {
+            return None;
+        };
+        let mut roster = self.partial.contains(&to).then(|| roster.clone())?;
+        roster.namespaces.clear();
+        Some(Message::Roster(roster))
+    }
+
     /// Handles new limits of members.
     ///
     /// Their waiting requests are checked again.

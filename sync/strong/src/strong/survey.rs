@@ -62,7 +62,8 @@ impl Strong {
         let survey = Survey {
             request,
             until: until.unwrap_or(now),
-            waits_for: self.connected.clone(),
+            // The question names the namespace, and the answers of limited members do not count.
+            waits_for: &self.connected - &self.partial,
             keys: 0,
         };
         for peer in &survey.waits_for {

@@ -303,6 +303,7 @@ impl LeafSession {
         let subscribed = self.hub.subscribe(&entry, self.number, &self.inbox).await;
         subscribed.ok_or(Denial::Unavailable)?;
         let labels = self.hub.mesh.hold_name(&self.name, self.id).await?;
+        self.hub.mesh.mirror_name(entry).await;
         Ok(self.labels.insert(labels).clone())
     }
 
