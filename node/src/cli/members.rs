@@ -86,6 +86,7 @@ read or wrote before stays where it is. To limit a machine from the start: `mesh
 
 Examples:
   meshwork members limit phone --write notes/ --read stats/
+  meshwork members limit shop-3 --write shops/3/ --member-list partial
   meshwork members limit phone --everything")]
 struct LimitArgs {
     /// Its name, its id, or the first digits of its id
@@ -97,6 +98,9 @@ struct LimitArgs {
     /// Allow reading keys that begin with this; '*' for all; can be repeated
     #[arg(long, value_parser = keys, value_name = "KEYS")]
     read: Vec<String>,
+    /// With `partial`, it learns nothing about members with which it shares no key; unchanged by default
+    #[arg(long, value_parser = ["whole", "partial"], value_name = "KIND", conflicts_with = "everything")]
+    member_list: Option<String>,
     /// Remove all limits
     #[arg(long, conflicts_with_all = ["write", "read"])]
     everything: bool,
@@ -294,12 +298,17 @@ const BACK: &str =
     "To get them back, let the machine join again with its data folder, or run `meshwork restore`.";
 
 fn limit(folder: &Path, args: &LimitArgs) -> Result<(), Failure> {
-    let body = json!({
+    let mut body = json!({
         "member": args.node,
         "write": args.write,
         "read": args.read,
         "everything": args.everything,
     });
+    // A running node of an earlier release refuses this field.
+    if let Some((fields, kind)) = body.as_object_mut().zip(args.member_list.as_ref()) {
+        fields.insert("member_list".into(), json!(kind));
+    }
+
     let door = NodeClient::open(folder)?;
     if !args.everything {
         warn_of_revocation(&door, &args.node);

@@ -34,6 +34,7 @@ Examples:
   meshwork invite
   meshwork invite --expires 10m | ssh cellar meshwork join -
   meshwork invite --write notes/ --read stats/
+  meshwork invite --write shops/3/ --member-list partial
   meshwork invite --leaf --uses 10000 --expires 365d --write 'fleet/{id}/' --read config/
   meshwork invite --leaf --uses 500 --append 'readings/{name}/' --write 'state/{name}/' --read 'config/{group}/'
   meshwork invite --leaf --uses 20 --write shops/3/ --via shop-3
@@ -49,6 +50,9 @@ pub(crate) struct InviteArgs {
     /// Limit the new machine to reading keys that begin with this; can be repeated
     #[arg(long, value_parser = keys, value_name = "KEYS")]
     read: Vec<String>,
+    /// With `partial`, the limited machine learns nothing about members with which it shares no key
+    #[arg(long, value_parser = ["whole", "partial"], value_name = "KIND", conflicts_with = "leaf")]
+    member_list: Option<String>,
     /// For a short-lived worker: it stores no replicas, delivers its writes when it is stopped, and
     /// then disappears from the members
     #[arg(long)]
@@ -82,7 +86,15 @@ pub(crate) struct InviteArgs {
     json: bool,
 }
 
-const TERMS: [&str; 6] = ["expires", "write", "read", "ephemeral", "uses", "leaf"];
+const TERMS: [&str; 7] = [
+    "expires",
+    "write",
+    "read",
+    "member_list",
+    "ephemeral",
+    "uses",
+    "leaf",
+];
 
 fn parse_validity(text: &str) -> Result<Duration, String> {
     let time = span::parse(text)?;
@@ -119,6 +131,7 @@ pub(crate) fn invite(folder: &Path, args: &InviteArgs) -> Result<(), Failure> {
         "valid_for_s": valid_for_s,
         "write": args.write,
         "read": args.read,
+        "member_list": args.member_list,
         "append": Some(&args.append).filter(|it| !it.is_empty()),
         "via": Some(&args.via).filter(|it| !it.is_empty()),
         "ephemeral": args.ephemeral,

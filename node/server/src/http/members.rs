@@ -15,6 +15,7 @@ use meshwork_protocol::{MemberShare, MemberStatus};
 use meshwork_sync::Grant;
 use serde::Deserialize;
 
+use super::partial_lists::{ListExtentChoice, add_partial_list};
 use super::tokens::grants;
 use super::{Door, DoorFailure, Json, JsonResult, Parsed};
 use crate::answers::members::{
@@ -236,6 +237,9 @@ pub(super) struct MemberLimits {
     /// Keys that the member may only read, by their beginnings.
     #[serde(default)]
     read: Vec<String>,
+    /// With `partial`, the member learns nothing about members with which it shares no key. Without
+    /// this field, it keeps its present kind of list.
+    member_list: Option<ListExtentChoice>,
     /// Lifts all limits of the member.
     #[serde(default)]
     everything: bool,
@@ -247,7 +251,7 @@ pub(super) async fn limit(
 ) -> JsonResult<MemberRights> {
     let status = door.status().await?;
     let member = status.find(&wanted.member)?;
-    let grants = grants(&wanted.write, &wanted.read)?;
+    let mut grants = grants(&wanted.write, &wanted.read)?;
     if wanted.everything != grants.is_empty() {
         let message = "name the keys that the member may write or read, or set `everything`";
         return Err(DoorFailure::bad("bad_grants", message));
@@ -265,6 +269,19 @@ pub(super) async fn limit(
         );
         return Err(DoorFailure::conflict("old_release", message));
     }
+
+    // New grants must not show a customer's machine all other customers by accident.
+    let was_partial = member
+        .may
+        .iter()
+        .flatten()
+        .any(|it| *it == Grant::PARTIAL_LIST.to_string());
+    match wanted.member_list {
+        Some(ListExtentChoice::Partial) => add_partial_list(&door, &mut grants).await?,
+        None if was_partial && !wanted.everything => grants.push(Grant::PARTIAL_LIST),
+        Some(ListExtentChoice::Whole) | None => {}
+    }
+
     let limited = MemberRights {
         id: member.id.clone(),
         name: member.name.clone(),

@@ -63,6 +63,7 @@ mod once;
 #[cfg(test)]
 mod openapi;
 mod ops;
+mod partial_lists;
 mod patch;
 mod plain_watch;
 mod projects;

@@ -19,6 +19,7 @@ use meshwork_protocol::Status;
 use serde::Deserialize;
 
 use super::fleet::{append_grants, gateways};
+use super::partial_lists::{ListExtentChoice, add_partial_list};
 use super::request::is_one;
 use super::status::JSON;
 use super::tally::reason_name;
@@ -233,6 +234,9 @@ pub(super) struct Invitation {
     write: Vec<String>,
     /// Keys that the new machine may only read, by their beginnings.
     read: Vec<String>,
+    /// With `partial`, the new machine learns nothing about members with which it shares no key. This
+    /// needs `write` or `read`.
+    member_list: ListExtentChoice,
     /// Logs to which a leaf may append without reading them, by their beginnings.
     append: Vec<String>,
     /// Limited members that serve the leaves beside the administrators, by name or id.
@@ -258,6 +262,7 @@ impl Default for Invitation {
             valid_for_s: 3_600,
             write: Vec::new(),
             read: Vec::new(),
+            member_list: ListExtentChoice::Whole,
             append: Vec::new(),
             via: Vec::new(),
             ephemeral: false,
@@ -291,7 +296,15 @@ pub(super) async fn invite(
 
 async fn issue(door: &Door, wanted: Invitation) -> JsonResult<InviteAnswer> {
     let valid_for = Duration::from_secs(wanted.valid_for_s);
-    let grants = grants(&wanted.write, &wanted.read)?;
+    let mut grants = grants(&wanted.write, &wanted.read)?;
+    if wanted.member_list == ListExtentChoice::Partial {
+        if wanted.leaf {
+            let message = "a leaf has no member list: leave `member_list` out";
+            return Err(DoorFailure::bad("bad_ticket", message));
+        }
+        add_partial_list(door, &mut grants).await?;
+    }
+
     let mut terms = TicketTerms::new(wanted.uses.unwrap_or(1), valid_for);
     (terms.grants, terms.is_ephemeral) = (grants.clone(), wanted.ephemeral);
     if !wanted.leaf && wanted.append.len() + wanted.via.len() > 0 {

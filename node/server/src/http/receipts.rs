@@ -8,7 +8,7 @@ use meshwork_node::internals::access::Access;
 use meshwork_node::internals::keys::{await_second_copy, locate_versions};
 use meshwork_node::internals::mesh::{copies_least, file_contents, unsafe_contents};
 use meshwork_node::internals::transfer::Contents;
-use meshwork_node::{Mesh, Options, RequestError, SyncError};
+use meshwork_node::{RequestError, SyncError};
 use meshwork_protocol::{MemberStatus, Status};
 use meshwork_sync::{Copy, Key, Undelivered};
 use serde::Deserialize;
