@@ -13,6 +13,11 @@ impl World {
     /// meshes of hundreds of nodes, because it would take long until all members had learned of
     /// each other one by one.
     pub fn acquaint_all(&self) {
+        self.acquaint(|_| true);
+    }
+
+    /// Writes the list of all machines to the disks of some of them.
+    pub(crate) fn acquaint(&self, gets_list: impl Fn(usize) -> bool) {
         let (mut inner, mut batch) = (self.inner.borrow_mut(), Batch::default());
         for machine in 0..inner.machines.len() {
             // This is the instance of the process that starts next, so the start is no news to the
@@ -29,7 +34,8 @@ impl World {
             };
             batch.put(Space::Members, *id.as_bytes(), member.encode());
         }
-        for machine in inner.machines.iter() {
+        let machines = inner.machines.iter().enumerate();
+        for (_, machine) in machines.filter(|(number, _)| gets_list(*number)) {
             machine.disk.write(&batch);
             // A node with a stored record of itself starts with a higher incarnation, which would
             // be news.

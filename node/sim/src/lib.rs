@@ -9,6 +9,7 @@
 #[doc(hidden)]
 pub mod internals;
 mod proof;
+mod secrets;
 mod simulation;
 #[doc(hidden)]
 pub mod workload;

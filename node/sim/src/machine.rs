@@ -20,6 +20,7 @@ use super::custody::{Claims, Decided};
 use super::disk::Disk;
 use super::network::Distance;
 use super::queue::Local;
+use super::secrets::Secret;
 use super::traffic::Meter;
 
 /// One machine of a simulated mesh.
@@ -36,6 +37,8 @@ pub(crate) struct Machine {
     pub(crate) serves_from: Time,
     /// Its node sends only gossip before this time.
     pub(crate) only_probes_until: Time,
+    /// The bytes that no frame to it may contain.
+    pub(crate) secrets: Vec<Secret>,
     pub(crate) address: String,
     pub(crate) zone: String,
     /// The prefixes that its node announces from its start.

@@ -13,7 +13,10 @@ use meshwork_node::internals::driver::{
     Running, UnsettledReferences, reply,
 };
 use meshwork_node::{Ended, InviteError, Mesh};
-use meshwork_protocol::{Battery, Class, Clock, Node, NodeSetup, Output, RejectFrame, roles};
+use meshwork_protocol::internals::is_directory_frame;
+use meshwork_protocol::{
+    Battery, Class, Clock, Node, NodeSetup, Output, RejectDirectory, RejectFrame, roles,
+};
 use meshwork_strong::is_frame;
 use meshwork_sync::{Batch, Output as Replicated, Terms, says_complete};
 use rand::Rng;
@@ -359,7 +362,7 @@ impl Inner {
             return;
         };
         self.machines[machine].meter.sent(self.now, bytes);
-        if class != Class::Gossip && is_frame(&frame) {
+        if class != Class::Gossip && is_frame(&frame) && !is_directory_frame(&frame) {
             self.machines[machine].meter.sent_strong();
         }
         let carried = Carried {
@@ -616,6 +619,7 @@ impl Inner {
             self.violate(Violation::Unreadable { from, to, reason });
         }
         self.note_arrived(carried);
+        self.judge_secrets(carried);
         let (clock, id) = (self.clock(to), self.machines[from].id);
         let taken = self.on(to, |process| {
             let node = &mut process.node;
@@ -636,6 +640,7 @@ fn is_unreadable(error: &RejectFrame) -> bool {
     matches!(
         error,
         RejectFrame::Replication(meshwork_sync::RejectMessage::Decode(_))
+            | RejectFrame::Directory(RejectDirectory::Malformed)
             | RejectFrame::Membership(meshwork_membership::RejectMessage::Decode(_))
     )
 }

@@ -314,6 +314,7 @@ impl Inner {
             serves_from: Time::ZERO,
             mirrors: Default::default(),
             writer: None,
+            secrets: Vec::new(),
             origin: if machine == 0 {
                 Origin::Founder
             } else {

@@ -11,6 +11,7 @@ mod asleep;
 mod battery;
 mod claims;
 mod coincidences;
+mod directory;
 mod distant_voters;
 mod files;
 mod fire;

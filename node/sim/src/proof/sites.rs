@@ -106,7 +106,7 @@ impl World {
     }
 
     /// Mirrors a prefix. Simulated nodes run no task that reads it, so the pull brings all keys.
-    fn mirror_prefix(&self, machine: usize, prefix: &Prefix) {
+    pub(super) fn mirror_prefix(&self, machine: usize, prefix: &Prefix) {
         self.inner.borrow_mut().on(machine, |process| {
             let replication = process.node.replication_mut();
             drop(replication.keep_prefix(prefix.clone()));
