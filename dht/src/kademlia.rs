@@ -14,24 +14,37 @@
 //!   because each contact may cost a connection, and providers replace lost records.
 //! * Messages carry no addresses, and request ids are counted instead of drawn. The transport
 //!   finds addresses and authenticates senders, and an answer counts only from the asked node.
+//!   For the same reason, no ping is piggybacked on an answer.
 //! * A key has a set of providers instead of a value, and a node announces only itself. Therefore
-//!   a lookup does not end at the first record, but reports providers as it finds them.
+//!   a lookup does not end at the first record, but reports providers as it finds them. An answer
+//!   has both routers and providers, and names only the providers that the asker may learn of.
+//! * A record goes to `k` routers other than its provider, because a record on the provider helps
+//!   only the lookups that reach it. A router still answers with its own records.
 //! * Routers neither copy records among themselves nor cache them along the path of a lookup,
 //!   because the receiver could not verify a record of a third node. Instead, the provider
 //!   remembers the routers that have its record. It sends the record to a new router near the key,
 //!   and repeats the lookup when fewer than half of the routers remain.
-//! * Records expire after hours instead of a day, and can be withdrawn, because caches evict. A
-//!   full router refuses new records, so that a provider cannot displace those of others.
+//! * A provider republishes each hour instead of each day. Records expire after hours at any
+//!   distance from their key, and can be withdrawn, because caches evict. A full router refuses
+//!   new records, so that a provider cannot displace those of others.
 //! * A [`Mode::Client`] is in no bucket, so that a node on battery is never woken by a lookup.
 //! * The driver can supply contacts and their state from a membership protocol ([`PeerRules`],
 //!   [`Config::refresh_period`]). An idle node then sends nothing.
+//! * A refresh begins with a lookup of the own id, as a join does. That lookup covers all buckets
+//!   up to the nearest contact, most of which are empty.
 //! * A full bucket pings its oldest contact only if that contact was silent for a refresh period,
 //!   so that pings do not cause further pings. A contact is replaced after two failures in a row,
 //!   and only if a replacement exists, so that an outage of the own uplink empties no bucket.
+//!   Failed contacts get no backoff, because the transport retransmits and controls congestion.
 //! * There is one bucket for each length of the common prefix, without the additional splits for
-//!   unbalanced trees. A lookup asks all `k` nearest routers, and finds the exact set without them.
+//!   unbalanced trees. A lookup finds the exact `k` nearest routers if all contacts run, and each
+//!   bucket is as full as its range allows. A router that joins beside a subtree of more than `k`
+//!   routers is at first known to only some of them, which is rare with random ids.
+//! * A hop resolves one bit and not `b` bits, because more buckets would cost more connections.
 //! * A lookup has no strict rounds: each answer frees a slot for the next request. It asks all of
 //!   the `k` nearest routers at once when the nearest router has named no nearer one.
+//! * A lookup starts with `4k` contacts instead of `alpha`, so that it continues if the first ones
+//!   fail. Its time and its requests are bounded, because a faulty router can invent nearer ones.
 //!
 //! # Driving the state machine
 //!
@@ -40,7 +53,7 @@
 //! [`Kademlia::handle_timeout`] is due. Requests leave only in the calls that take [`PeerRules`],
 //! so the timeout is due at once after a command such as [`Kademlia::find_providers`]. The
 //! transport must carry whole messages, and authenticate their senders. Messages may be lost,
-//! repeated, delayed and reordered.
+//! repeated, delayed and reordered. `examples/kademlia.rs` is a complete program.
 //!
 //! ```
 //! use meshwork_dht::kademlia::{AnyPeer, Config, Kademlia, Mode, Output, RecordKey};
