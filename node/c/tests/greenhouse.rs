@@ -1,6 +1,8 @@
 //! Builds C programs with the system's compiler, and runs them.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
+mod compiler;
+
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -9,32 +11,12 @@ use meshwork_node::{Grant, Mesh, Right, TicketTerms, setup};
 
 /// Builds a program in a folder, and returns the command that runs it.
 fn compile(name: &str, folder: &Path) -> Option<Command> {
-    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let test = std::env::current_exe().unwrap();
-    let built = test.parent().unwrap();
-    let mut cc = Command::new("cc");
-    cc.args([
-        "-std=c99",
-        "-Wall",
-        "-Wextra",
-        "-Werror",
-        "-pedantic",
-        "-pthread",
-        "-I",
-    ])
-    .args([here.join("include"), here.join(format!("tests/{name}.c"))])
-    .arg("-L")
-    .arg(built)
-    .args(["-lmeshwork_c", "-o"])
-    .arg(folder.join(name));
-    let status = cc
-        .status()
-        .inspect_err(|_| eprintln!("SKIPPED: programs in C need `cc`"));
-    assert!(status.ok()?.success());
+    compiler::build(&format!("tests/{name}.c"), &[], &folder.join(name))?;
+
     let mut program = Command::new(folder.join(name));
     program
-        .env("LD_LIBRARY_PATH", built)
-        .env("DYLD_LIBRARY_PATH", built);
+        .env("LD_LIBRARY_PATH", compiler::libraries())
+        .env("DYLD_LIBRARY_PATH", compiler::libraries());
     Some(program)
 }
 

@@ -6,11 +6,13 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, sync_channel};
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{env, thread};
 
 use meshwork_node::{BlockingMesh, Grant, Right, TicketTerms};
 use tempfile::TempDir;
+
+use crate::compiler::{build, libraries, source};
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
 
@@ -116,27 +118,7 @@ impl Site {
     }
 
     fn compile(&self, kind: &str) -> Option<()> {
-        let mut cc = Command::new("cc");
-        cc.args([
-            "-std=c99",
-            "-Wall",
-            "-Wextra",
-            "-Werror",
-            "-pedantic",
-            "-pthread",
-            kind,
-        ]);
-        cc.arg("-I")
-            .arg(source("include"))
-            .arg(source("tests/guest/host.c"));
-        cc.arg("-L").arg(libraries()).arg("-lmeshwork_c");
-
-        let Ok(status) = cc.arg("-o").arg(self.path("host")).status() else {
-            eprintln!("SKIPPED: programs in C need `cc`");
-            return None;
-        };
-        assert!(status.success());
-        Some(())
+        build("tests/guest/host.c", &[kind], &self.path("host"))
     }
 
     fn install_module(&self) -> Option<()> {
@@ -285,13 +267,4 @@ fn python(module: &str, folder: &Path) -> Command {
         libraries().join("libmeshwork_c.so"),
     );
     command
-}
-
-fn source(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
-}
-
-/// Cargo puts the libraries beside the test.
-fn libraries() -> PathBuf {
-    env::current_exe().unwrap().parent().unwrap().into()
 }

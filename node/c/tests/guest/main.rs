@@ -4,6 +4,8 @@
 #![cfg(target_os = "linux")]
 #![expect(clippy::unwrap_used, reason = "a test")]
 
+#[path = "../compiler/mod.rs"]
+mod compiler;
 mod host;
 mod resets;
 
