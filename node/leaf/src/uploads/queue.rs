@@ -73,14 +73,21 @@ struct UploadLine {
     asked_ms: Option<u64>,
     /// No offer leaves before this time.
     paused_until_ms: u64,
-    is_throttled: bool,
-    /// Whether the pause is too long to stem from the rate of the ticket.
-    is_over_quota: bool,
+    throttle: UploadThrottle,
     /// Whether the open request cancels the first abandoned upload.
     is_cancelling: bool,
     /// Whether the last offer has only found that a file is still held.
     has_asked_in_vain: bool,
     size: PieceSize,
+}
+
+/// The limit of the ticket that the last answer has named.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum UploadThrottle {
+    None,
+    Rate,
+    /// The pause is too long to stem from the rate.
+    Quota,
 }
 
 /// The upload to which the requests belong.
@@ -274,7 +281,7 @@ impl UploadQueue {
         let is_near = self.was_full
             || self.waiting_bytes > self.budget_bytes / 5 * 4
             || self.waiting.len() > UPLOADS_MAX / 5 * 4;
-        let is_throttled = self.line.is_throttled && !self.waiting.is_empty();
+        let is_throttled = self.line.throttle != UploadThrottle::None && !self.waiting.is_empty();
 
         let limits = [
             is_near.then_some(LeafLimit::Uploads),
@@ -308,10 +315,10 @@ impl UploadQueue {
             Some(upload) if upload.standing == UploadStanding::Held => {
                 "has reached a member, which has yet to pass it on".into()
             }
-            Some(upload) if !self.line.is_throttled => {
+            Some(upload) if self.line.throttle == UploadThrottle::None => {
                 format!("has sent {} of {} bytes", upload.sent, upload.file().bytes)
             }
-            _ if self.line.is_over_quota => {
+            _ if self.line.throttle == UploadThrottle::Quota => {
                 let pause = rounded_up(self.line.paused_until_ms.saturating_sub(now_ms));
                 format!(
                     "waits, because the ticket's quota for files is used up for the next {pause}: {QUOTA_ADVICE}"
@@ -466,16 +473,18 @@ impl UploadQueue {
     }
 
     fn note_throttling(&mut self, answer: FileAnswer) {
-        self.line.is_throttled = false;
-        self.line.is_over_quota = false;
         let FileAnswer::Throttled { wait_ms } = answer else {
+            self.line.throttle = UploadThrottle::None;
             return;
         };
+        if wait_ms <= RATE_PAUSE_MS_MAX {
+            self.line.throttle = UploadThrottle::Rate;
+            return;
+        }
 
-        self.line.is_throttled = true;
-        self.line.is_over_quota = wait_ms > RATE_PAUSE_MS_MAX;
+        self.line.throttle = UploadThrottle::Quota;
         // A long file meets the quota again after each pause.
-        if self.line.is_over_quota && !std::mem::replace(&mut self.has_warned_of_quota, true) {
+        if !std::mem::replace(&mut self.has_warned_of_quota, true) {
             let pause = rounded_up(wait_ms);
             tracing::warn!(%pause, "uploads wait, because the ticket's quota for files is used up: {QUOTA_ADVICE}");
         }
@@ -596,8 +605,7 @@ impl UploadLine {
             transfer: None,
             asked_ms: None,
             paused_until_ms: 0,
-            is_throttled: false,
-            is_over_quota: false,
+            throttle: UploadThrottle::None,
             is_cancelling: false,
             has_asked_in_vain: false,
             size: PieceSize::new(UPLOAD_PIECE_BYTES_MAX, PIECE_GOAL),
