@@ -64,7 +64,7 @@ pub mod driver {
 }
 
 pub mod event_log {
-    pub use crate::event_log::consumer::log_consumer;
+    pub use crate::event_log::consumer::{ConsumerPosition, log_consumer};
     pub use crate::event_log::read::PAGE_MAX;
 }
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use axum::Extension;
 use meshwork_node::internals::access::{Access, check_node};
-use meshwork_node::internals::event_log::{PAGE_MAX, log_consumer};
-use meshwork_node::{BatchReceipt, ConsumedBatch, LogConsumer, LogError, Mesh, Options};
-use meshwork_sync::{Grant, Key, Prefix, Right};
+use meshwork_node::internals::event_log::{ConsumerPosition, PAGE_MAX, log_consumer};
+use meshwork_node::{BatchReceipt, ConsumedBatch, LogConsumer, LogError};
+use meshwork_sync::{Grant, Right};
 use serde::Deserialize;
 use tokio::time::timeout;
 
@@ -70,7 +70,7 @@ pub(super) async fn read(
         return Err(DoorFailure::bad("bad_query", "limit must be at least 1"));
     }
     let options = options(asked.level.as_deref(), asked.timeout_ms)?;
-    let consumer = consumer(&door.mesh, name, logs, options)?;
+    let consumer = log_consumer(door.mesh.clone(), name, logs)?.with(options);
     let consumer = consumer.limit(asked.limit.unwrap_or(PAGE_MAX));
     let wait = Duration::from_millis(asked.wait_ms.unwrap_or(0).min(WAIT_MS_MAX));
     let batch = next_batch(consumer, wait).await?;
@@ -111,18 +111,7 @@ pub(super) async fn confirm(
     let receipt = receipt.map_err(|error| DoorFailure::bad("bad_cursor", error))?;
     let options = options(asked.level.as_deref(), asked.timeout_ms)?;
 
-    // A confirmation reads no log, so any prefix will do.
-    let unread = Prefix::from(&name);
-    let consumer = consumer(&door.mesh, name, unread, options)?;
-    consumer.confirm(&receipt).await?;
+    let position = ConsumerPosition::new(name)?;
+    position.confirm(&door.mesh, &receipt, options).await?;
     Ok(Json(Done::default()))
-}
-
-fn consumer(
-    mesh: &Mesh,
-    name: Key,
-    logs: Prefix,
-    options: Options,
-) -> Result<LogConsumer, DoorFailure> {
-    Ok(log_consumer(mesh.clone(), name, logs)?.with(options))
 }

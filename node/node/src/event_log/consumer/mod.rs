@@ -8,16 +8,19 @@
 //! **Invariant:** a stored place has passed only entries that were confirmed or deleted.
 
 mod marks;
+mod position;
 mod receipt;
 mod search;
 
 use std::collections::BTreeMap;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use meshwork_crdt::{Object, Op};
-use meshwork_sync::{Expires, InvalidKey, Key, KeyChange, Prefix, ReadError, Work, WorkFunction};
+use meshwork_crdt::Object;
+use meshwork_sync::{InvalidKey, Key, Prefix, ReadError};
 
 use self::marks::{MarkHash, NewMarks, mark_hash};
+pub use self::position::ConsumerPosition;
+use self::position::place_name;
 use self::receipt::SearchPlace;
 pub use self::receipt::{BatchReceipt, ParseBatchReceipt};
 use self::search::{EntryKey, SearchStep};
@@ -54,8 +57,7 @@ use crate::mesh::{Mesh, Options, RequestError};
 #[derive(Debug)]
 pub struct LogConsumer {
     mesh: Mesh,
-    /// The keys of the position begin with this name and a slash.
-    name: Key,
+    position: ConsumerPosition,
     logs: Prefix,
     options: Options,
     limit: usize,
@@ -80,8 +82,6 @@ pub struct ConsumedBatch {
 
 /// The steps after which a read without entries returns, so that a long scan shows progress.
 const STEPS_MAX: usize = 32;
-/// The length of the longest name below that of a consumer.
-const OWN_NAME_BYTES: usize = 29;
 
 impl Mesh {
     /// Returns the consumer with a name, such as `"collectors/billing"`, for the logs under a
@@ -102,17 +102,14 @@ impl Mesh {
 /// # Errors
 /// [`InvalidKey`] if the name is too long.
 pub fn log_consumer(mesh: Mesh, name: Key, logs: Prefix) -> Result<LogConsumer, InvalidKey> {
-    let consumer = LogConsumer {
+    Ok(LogConsumer {
         mesh,
-        name,
+        position: ConsumerPosition::new(name)?,
         logs,
         options: Options::default(),
         limit: PAGE_MAX,
         watch: None,
-    };
-
-    consumer.own_key(&"0".repeat(OWN_NAME_BYTES))?;
-    Ok(consumer)
+    })
 }
 
 impl LogConsumer {
@@ -196,23 +193,13 @@ impl LogConsumer {
     /// # Errors
     /// [`LogError::Write`]. The call can be repeated.
     pub async fn confirm(&self, receipt: &BatchReceipt) -> Result<(), LogError> {
-        let writes = stream::iter(receipt.marks.clone()).map(|(group, marks)| {
-            let work = WorkFunction::new(move |draft| marks.write(draft));
-            self.write_own(group.name(), work.into())
-        });
-        writes.buffered(PAGE_MAX).try_collect::<()>().await?;
-
-        // The place follows the marks. Otherwise a failed confirmation would hide its entries until
-        // the next scan.
-        if let Some((id, place)) = &receipt.place {
-            let put = Op::Put(place.encode());
-            self.write_own(place_name(*id), put.into()).await?;
-        }
-        Ok(())
+        self.position
+            .confirm(&self.mesh, receipt, self.options)
+            .await
     }
 
     async fn refuse_strong(&self) -> Result<(), LogError> {
-        for namespace in [self.logs.namespace.as_str(), self.name.namespace()] {
+        for namespace in [self.logs.namespace.as_str(), self.position.namespace()] {
             let policy = self.mesh.policy(namespace).await;
             if policy.ok_or(LogError::STOPPED)?.is_strong() {
                 let namespace = namespace.to_owned();
@@ -266,13 +253,8 @@ impl LogConsumer {
         mark_hash(&[member.as_bytes(), namespace, &self.logs.name])
     }
 
-    fn own_key(&self, name: &str) -> Result<Key, InvalidKey> {
-        let name = [self.name.name(), b"/", name.as_bytes()].concat();
-        Key::new(self.name.namespace(), &name)
-    }
-
     async fn read_own(&self, name: &str) -> Result<Object, LogError> {
-        let key = self.own_key(name)?;
+        let key = self.position.key(name)?;
         let reader = EntryReader::new(&self.mesh, self.options);
         match reader.read(&key, usize::MAX).await {
             // Without the replicas, a key that this node lacks counts as absent. At worst, the
@@ -281,24 +263,4 @@ impl LogConsumer {
             found => Ok(found?.object),
         }
     }
-
-    /// The lifetime of the namespace does not apply, because a mark must outlive its entry.
-    async fn write_own(&self, name: String, work: Work) -> Result<(), LogError> {
-        let change = KeyChange {
-            key: self.own_key(&name)?,
-            work,
-            expires: Expires::Never,
-            level: self.options.level,
-            timeout: self.options.timeout,
-        };
-
-        let written = self.mesh.write_in_session(change).await;
-        let written = written.ok_or(LogError::Write(RequestError::Stopped))?;
-        written.map_err(|error| LogError::Write(error.into()))?;
-        Ok(())
-    }
-}
-
-fn place_name(id: MarkHash) -> String {
-    format!("place-{:016x}", u64::from_be_bytes(id))
 }

@@ -78,7 +78,7 @@ impl LogConsumer {
 
         // The consumer's own keys may lie under its prefix. If they counted as progress, each
         // stored place would cause another one.
-        let own = Prefix::from(&self.own_key("")?);
+        let own = Prefix::from(&self.position.key("")?);
         let has_advanced = changed.keys.iter().any(|(key, _)| !own.covers(key));
         let more = !changed.keys.is_empty();
 

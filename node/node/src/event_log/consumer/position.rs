@@ -1,0 +1,94 @@
+//! The keys in which a consumer stores its position.
+
+use futures::{StreamExt, TryStreamExt, stream};
+use meshwork_crdt::Op;
+use meshwork_sync::{Expires, InvalidKey, Key, KeyChange, Work, WorkFunction};
+
+use super::marks::MarkHash;
+use super::receipt::BatchReceipt;
+use crate::event_log::LogError;
+use crate::event_log::read::PAGE_MAX;
+use crate::mesh::{Mesh, Options, RequestError};
+
+/// The stored position of a consumer. A confirmation needs only this, because it reads no log.
+#[derive(Debug)]
+pub struct ConsumerPosition {
+    /// The keys of the position begin with this name and a slash.
+    name: Key,
+}
+
+/// The length of the longest name below that of a consumer.
+const OWN_NAME_BYTES: usize = 29;
+
+impl ConsumerPosition {
+    /// Returns the position of the consumer with a name.
+    ///
+    /// # Errors
+    /// [`InvalidKey`] if the name is too long.
+    pub fn new(name: Key) -> Result<Self, InvalidKey> {
+        let position = Self { name };
+        position.key(&"0".repeat(OWN_NAME_BYTES))?;
+        Ok(position)
+    }
+
+    /// Stores the marks and the place of a receipt.
+    ///
+    /// # Errors
+    /// [`LogError::Write`]. The call can be repeated.
+    pub async fn confirm(
+        &self,
+        mesh: &Mesh,
+        receipt: &BatchReceipt,
+        options: Options,
+    ) -> Result<(), LogError> {
+        let writes = stream::iter(receipt.marks.clone()).map(|(group, marks)| {
+            let work = WorkFunction::new(move |draft| marks.write(draft));
+            self.write(mesh, group.name(), work.into(), options)
+        });
+        writes.buffered(PAGE_MAX).try_collect::<()>().await?;
+
+        // The place follows the marks. Otherwise a failed confirmation would hide its entries until
+        // the next scan.
+        if let Some((id, place)) = &receipt.place {
+            let put = Op::Put(place.encode());
+            self.write(mesh, place_name(*id), put.into(), options)
+                .await?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn namespace(&self) -> &str {
+        self.name.namespace()
+    }
+
+    pub(super) fn key(&self, name: &str) -> Result<Key, InvalidKey> {
+        let name = [self.name.name(), b"/", name.as_bytes()].concat();
+        Key::new(self.name.namespace(), &name)
+    }
+
+    /// The lifetime of the namespace does not apply, because a mark must outlive its entry.
+    async fn write(
+        &self,
+        mesh: &Mesh,
+        name: String,
+        work: Work,
+        options: Options,
+    ) -> Result<(), LogError> {
+        let change = KeyChange {
+            key: self.key(&name)?,
+            work,
+            expires: Expires::Never,
+            level: options.level,
+            timeout: options.timeout,
+        };
+
+        let written = mesh.write_in_session(change).await;
+        let written = written.ok_or(LogError::Write(RequestError::Stopped))?;
+        written.map_err(|error| LogError::Write(error.into()))?;
+        Ok(())
+    }
+}
+
+pub(super) fn place_name(id: MarkHash) -> String {
+    format!("place-{:016x}", u64::from_be_bytes(id))
+}
