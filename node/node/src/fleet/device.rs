@@ -11,7 +11,7 @@ use meshwork_leaf_core::internals::{CopyNotice, ReadingTags, appended};
 use meshwork_leaf_core::{
     Allowance, Denial, DeviceReport, DeviceTerms, FILE_PIECE_BYTES_MAX, FilePiece, FileRange,
     LeafId, NoFile, Outcome, ReadingBatch, Refusal, Revocations, RunPositions, ToDevice, Usage,
-    decode, encode, may_append,
+    encode, may_append,
 };
 use meshwork_protocol::{Clock, Node};
 use meshwork_sync::internals::WriterVerdict;
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::announcements::{Announcements, NewReading};
 use super::feeds::LeafHub;
-use super::records::unavailable;
+use super::records::{concurrent_records, unavailable};
 use super::uplink::QuorumWait;
 use super::uploads::CopyLink;
 use crate::files::entry::FileEntry;
@@ -91,13 +91,8 @@ impl DeviceRecord {
 
     /// Returns the latest of the concurrent records, with the positions of all.
     pub(super) fn of(object: &Object) -> Self {
-        let siblings = object
-            .as_register()
-            .into_iter()
-            .flat_map(|it| it.siblings());
-        let mut records: Vec<Self> = siblings.filter_map(|(.., it)| decode(it)).collect();
-        records.sort_by_key(|it| it.contact_ms);
-        let merged = records.into_iter().reduce(|mut earlier, mut later| {
+        let records = concurrent_records(object, |it: &Self| it.contact_ms);
+        let merged = records.reduce(|mut earlier, mut later| {
             earlier.tags.yield_to(&earlier.positions, &later.positions);
             later.tags.yield_to(&later.positions, &earlier.positions);
             earlier.positions.join(later.positions);

@@ -5,13 +5,14 @@
 
 use meshwork_crdt::{CausalContext, Dot, Object};
 use meshwork_leaf_core::internals::{FileAnswer, OfferedFile};
-use meshwork_leaf_core::{Denial, UploadRefusal, Usage, decode};
+use meshwork_leaf_core::{Denial, UploadRefusal, Usage};
 use meshwork_membership::State;
 use meshwork_protocol::roles;
 use meshwork_store::file_value::FileValue;
 use meshwork_sync::{Expires, Key, Level, ReadError, Work};
 use serde::{Deserialize, Serialize};
 
+use super::records::concurrent_records;
 use super::uplink::QuorumWait;
 use crate::files::files_in;
 use crate::holders::space::weight_of;
@@ -51,13 +52,8 @@ impl FileRecord {
             found => found.or(Err(FileAnswer::Interrupted))?,
         };
 
-        let siblings = object
-            .as_register()
-            .into_iter()
-            .flat_map(|it| it.siblings());
-        let mut records: Vec<Self> = siblings.filter_map(|(.., it)| decode(it)).collect();
-        records.sort_by_key(|it| it.contact_ms);
-        let merged = records.into_iter().reduce(|mut earlier, mut later| {
+        let records = concurrent_records(&object, |it: &Self| it.contact_ms);
+        let merged = records.reduce(|mut earlier, mut later| {
             earlier.receipts.retain(|it| !later.receipts.contains(it));
             later.receipts.splice(..0, earlier.receipts);
             later

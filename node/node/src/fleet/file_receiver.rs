@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use meshwork_crdt::Object;
+use meshwork_crdt::{Dot, Object};
 use meshwork_leaf_core::internals::{
     FileAnswer, FileRequest, OfferedFile, UPLOAD_PIECE_BYTES_MAX, may_upload,
 };
@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::feeds::LeafCounts;
 use super::file_receipts::{FileReceipt, FileRecord, OrAnswer};
-use crate::files::entry::{FileEntry, FileRule, files_in, versions_in};
+use crate::files::entry::{FileEntry, FileRule, versions_in};
 use crate::files::info::time_of;
 use crate::files::paths::content_type_of;
 use crate::files::upload::FileUpload;
@@ -54,6 +54,15 @@ pub(super) struct OpenTransfer {
     paid: u64,
     pub(super) heard_at: Instant,
     _permit: OwnedSemaphorePermit,
+}
+
+/// The present file under the key of an offer.
+#[derive(Debug)]
+struct OfferedKey {
+    /// The writes and the hashes of its concurrent versions.
+    versions: Vec<(Dot, [u8; 32])>,
+    /// Whether the device has the right to write, and not only to append.
+    may_replace: bool,
 }
 
 /// Each charge writes a record, and a cut wastes its unused part. A charge thus grows with the
@@ -102,12 +111,14 @@ impl FileReceiver {
         }
 
         let (record, _) = FileRecord::read(&self.writer, &self.record).await?;
-        let receipt = match record.receipt_of(&file) {
-            None => self.receipt_of_equal_file(&file).await,
-            own => own,
-        };
-        if let Some(receipt) = receipt
-            && let Some(answer) = receipt.confirm(&self.writer, &file).await
+        let receipt = record.receipt_of(&file);
+        if let Some(answer) = self.confirm(receipt, &file).await {
+            return Ok(answer);
+        }
+
+        let present = self.read_offered(&file.key).await;
+        if let (None, Ok(present)) = (receipt, &present)
+            && let Some(answer) = self.confirm(present.receipt_of_equal(&file), &file).await
         {
             return Ok(answer);
         }
@@ -116,8 +127,9 @@ impl FileReceiver {
             self.counts.overloaded.fetch_add(1, Relaxed);
             return Ok(FileAnswer::Interrupted);
         };
-        let replaces = self.replaced_by(&file, &record).await.map_err(failed)?;
-        let replaces = replaces.ok_or(FileAnswer::Refused(UploadRefusal::NameTaken))?;
+        self.check_key(&file).await.map_err(failed)?;
+        let replaces = present.map_err(failed)?.replaced_by(&file, &record)?;
+
         let (upload, begun) = self.resume(&file).await.map_err(failed)?;
         let open = slot.insert(OpenTransfer {
             file,
@@ -182,50 +194,37 @@ impl FileReceiver {
         FileEntry::new(self.writer.clone(), key.clone(), options)
     }
 
-    /// Finds the offered content under its key, so that a program that uploads its folder at each
-    /// start sends no file twice. A device that may write needs a new version, which has to replace
-    /// its uploads in between.
-    async fn receipt_of_equal_file(&self, file: &OfferedFile) -> Option<FileReceipt> {
-        if may_write(&self.grants, self.id, &file.key) {
-            return None;
-        }
-
-        let object = self.writer.read_best(&file.key).await.ok()?;
-        let mut versions = versions_in(&file.key, &object).into_iter();
-        let (dot, _) = versions.find(|(_, it)| it.root == file.root)?;
-        Some(FileReceipt::new(file, dot))
+    async fn confirm(
+        &self,
+        receipt: Option<FileReceipt>,
+        file: &OfferedFile,
+    ) -> Option<FileAnswer> {
+        receipt?.confirm(&self.writer, file).await
     }
 
-    /// Returns the versions that the device has seen or written, or `None` if it may not replace the
-    /// present file. Refuses a key that takes no file.
-    async fn replaced_by(
-        &self,
-        file: &OfferedFile,
-        record: &FileRecord,
-    ) -> Result<Option<Vec<[u8; 32]>>, FileError> {
-        let entry = self.entry(&file.key);
-        entry.check(&FileRule::None, 0).await?;
-        entry.check_quota(file.bytes).await?;
-
-        let object = match self.writer.read_best(&file.key).await {
+    async fn read_offered(&self, key: &Key) -> Result<OfferedKey, FileError> {
+        let object = match self.writer.read_best(key).await {
             Err(RequestError::Refused(ReadError::NotHere)) => Object::new(),
             found => found?,
         };
-        let versions = files_in(&file.key, &object);
+
+        let versions = versions_in(key, &object);
         if versions.is_empty() && object.has_value() {
             return Err(FileError::NotAFile);
         }
 
-        let roots = versions.iter().map(|it| it.root);
-        if !may_write(&self.grants, self.id, &file.key) {
-            // A right to append replaces nothing. The same content stems from an interrupted attempt.
-            let is_new = roots.into_iter().all(|it| it == file.root);
-            return Ok(is_new.then(|| vec![file.root]));
-        }
+        Ok(OfferedKey {
+            versions: Vec::from_iter(versions.into_iter().map(|(dot, it)| (dot, it.root))),
+            may_replace: may_write(&self.grants, self.id, key),
+        })
+    }
 
-        let own = roots.filter(|it| record.has_written(it));
-        let replaced = own.chain([file.root]).chain(file.replaces.clone());
-        Ok(Some(replaced.collect()))
+    /// Refuses a key that takes no file, or none of this size.
+    async fn check_key(&self, file: &OfferedFile) -> Result<(), FileError> {
+        let entry = self.entry(&file.key);
+        entry.check(&FileRule::None, 0).await?;
+        entry.check_quota(file.bytes).await?;
+        Ok(())
     }
 
     /// Opens the upload of a content, and returns the number of its bytes that this node has.
@@ -310,6 +309,36 @@ impl FileReceiver {
             executable: false,
             content_type: content_type_of(Path::new(&*name)).to_owned(),
         }
+    }
+}
+
+impl OfferedKey {
+    /// Finds the offered content, so that a program that uploads its folder at each start sends no
+    /// file twice. A device that may write needs a new version, which has to replace its uploads in
+    /// between.
+    fn receipt_of_equal(&self, file: &OfferedFile) -> Option<FileReceipt> {
+        if self.may_replace {
+            return None;
+        }
+
+        let (dot, _) = self.versions.iter().find(|(_, root)| *root == file.root)?;
+        Some(FileReceipt::new(file, *dot))
+    }
+
+    /// Returns the versions that the device has seen or written, unless it may not replace the file.
+    fn replaced_by(&self, file: &OfferedFile, record: &FileRecord) -> OrAnswer<Vec<[u8; 32]>> {
+        let mut roots = self.versions.iter().map(|(_, root)| *root);
+        if !self.may_replace {
+            // A right to append replaces nothing. The same content stems from an interrupted attempt.
+            return match roots.all(|it| it == file.root) {
+                true => Ok(vec![file.root]),
+                false => Err(FileAnswer::Refused(UploadRefusal::NameTaken)),
+            };
+        }
+
+        let own = roots.filter(|it| record.has_written(it));
+        let replaced = own.chain([file.root]).chain(file.replaces.clone());
+        Ok(replaced.collect())
     }
 }
 

@@ -5,6 +5,7 @@ use meshwork_leaf_core::internals::DotLedger;
 use meshwork_leaf_core::{Denial, LeafId, Usage, decode, encode};
 use meshwork_membership::NodeId;
 use meshwork_sync::{Expires, Key, Level, StoreFailure, WorkFunction, WriteError};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::uplink::QuorumWait;
@@ -48,6 +49,19 @@ pub(super) fn key_of(kind: &str, id: impl std::fmt::Display) -> Key {
     Key::new(NAMESPACE, format!("{kind}{id}").as_bytes()).expect("ids are short")
 }
 
+/// Returns the readable records that members have written concurrently, the earliest contact first.
+pub(super) fn concurrent_records<R: DeserializeOwned>(
+    object: &Object,
+    contact_ms: fn(&R) -> u64,
+) -> impl Iterator<Item = R> {
+    let register = object.as_register().into_iter();
+    let siblings = register.flat_map(|it| it.siblings());
+
+    let mut records: Vec<R> = siblings.filter_map(|(.., it)| decode(it)).collect();
+    records.sort_by_key(contact_ms);
+    records.into_iter()
+}
+
 /// A request of the member itself has failed, so the leaf should try another one.
 pub(super) fn unavailable(error: impl std::fmt::Display) -> Denial {
     tracing::debug!(%error, "a leaf cannot be served");
@@ -67,13 +81,8 @@ pub(super) fn unwritten(error: RequestError<WriteError>) -> Denial {
 impl LeafRecord {
     /// Returns the latest of the concurrent records, with the dots of all.
     pub(super) fn of(object: &Object) -> Option<Self> {
-        let siblings = object
-            .as_register()?
-            .siblings()
-            .filter_map(|(.., it)| decode(it));
-        let mut records: Vec<Self> = siblings.collect();
-        records.sort_by_key(|it| it.contact_ms);
-        records.into_iter().reduce(|mut earlier, later| {
+        let records = concurrent_records(object, |it: &Self| it.contact_ms);
+        records.reduce(|mut earlier, later| {
             earlier.ledger.join(later.ledger);
             Self {
                 ledger: earlier.ledger,
