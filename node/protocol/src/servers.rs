@@ -37,20 +37,41 @@ pub enum SetRole {
 impl Node {
     /// Assigns a role to a member, which takes it on as soon as it hears of this.
     pub fn set_role(&mut self, clock: Clock, id: NodeId, role: MemberRole) -> Result<(), SetRole> {
-        let member = self.present_members().find(|member| member.id == id);
-        let meta = &member.ok_or(SetRole::Unknown)?.meta;
-        if [role, meta.role()].contains(&MemberRole::Ephemeral) {
+        self.check_assignable(id)?;
+        if role == MemberRole::Ephemeral {
             return Err(SetRole::Ephemeral);
         }
-        let stores = meta.roles & roles::STORAGE != 0 && self.grants_of(id).is_none();
-        if role == MemberRole::Server && !stores {
-            return Err(SetRole::NoStorage);
+        if role == MemberRole::Server {
+            self.check_storage(id)?;
         }
+
         self.replication
             .administer()
             .assign_role(clock.wall_ms, id, role)?;
         self.after(clock.now);
         Ok(())
+    }
+
+    /// Refuses a member that can be given neither a role nor a tier.
+    pub(super) fn check_assignable(&self, id: NodeId) -> Result<(), SetRole> {
+        match self.present_meta(id)?.role() == MemberRole::Ephemeral {
+            true => Err(SetRole::Ephemeral),
+            false => Ok(()),
+        }
+    }
+
+    /// Refuses a member that holds no replicas.
+    pub(super) fn check_storage(&self, id: NodeId) -> Result<(), SetRole> {
+        let stores = self.present_meta(id)?.roles & roles::STORAGE != 0;
+        match stores && self.grants_of(id).is_none() {
+            true => Ok(()),
+            false => Err(SetRole::NoStorage),
+        }
+    }
+
+    fn present_meta(&self, id: NodeId) -> Result<&Meta, SetRole> {
+        let member = self.present_members().find(|member| member.id == id);
+        Ok(&member.ok_or(SetRole::Unknown)?.meta)
     }
 
     pub fn is_ephemeral(&self) -> bool {

@@ -4,11 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshwork_membership::{Member, MemberRole, Meta, NodeId};
+use meshwork_membership::{Member, Meta, NodeId};
 use meshwork_sync::{MemberTier, Terms};
 
 use super::clock::Clock;
-use super::config::roles;
 use super::node::Node;
 use super::servers::SetRole;
 
@@ -36,15 +35,9 @@ pub fn set_tier(
     id: NodeId,
     tier: MemberTier,
 ) -> Result<(), SetRole> {
-    let member = node.present_members().find(|member| member.id == id);
-    let meta = &member.ok_or(SetRole::Unknown)?.meta;
-    if meta.role() == MemberRole::Ephemeral {
-        return Err(SetRole::Ephemeral);
-    }
-
-    let stores = meta.roles & roles::STORAGE != 0 && node.grants_of(id).is_none();
-    if tier == MemberTier::Cold && !stores {
-        return Err(SetRole::NoStorage);
+    node.check_assignable(id)?;
+    if tier == MemberTier::Cold {
+        node.check_storage(id)?;
     }
 
     node.replication
