@@ -362,7 +362,9 @@ impl Inner {
             return;
         };
         self.machines[machine].meter.sent(self.now, bytes);
-        if class != Class::Gossip && is_frame(&frame) && !is_directory_frame(&frame) {
+        if class != Class::Gossip && is_directory_frame(&frame) {
+            self.machines[machine].meter.directory_frames += 1;
+        } else if class != Class::Gossip && is_frame(&frame) {
             self.machines[machine].meter.sent_strong();
         }
         let carried = Carried {

@@ -31,6 +31,8 @@ pub(crate) struct Meter {
     so_far: Traffic,
     /// The frames about the strong group among those that the machine sent.
     strong_frames: u64,
+    /// Likewise, the frames of the directory.
+    pub(crate) directory_frames: u64,
     latest: Time,
     dials: u64,
     /// The start of each dial that has not led to a connection.

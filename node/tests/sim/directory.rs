@@ -1,7 +1,7 @@
 //! Lookups of providers, and members with a partial list.
 
 use meshwork_dht::kademlia::internals::KademliaBug;
-use meshwork_sim::internals::{run_customers, run_providers};
+use meshwork_sim::internals::{count_directory_frames, run_customers, run_providers};
 
 use super::check_seeds;
 
@@ -27,4 +27,15 @@ fn a_gateway_learns_nothing_about_other_customers() {
     check_seeds("MESHWORK_CUSTOMER_SEEDS", "1..2", |seed| {
         Some(format!("seed {seed}: {}", run_customers(seed).err()?))
     });
+}
+
+#[test]
+fn a_household_sends_no_frame_of_the_directory() {
+    assert_eq!(count_directory_frames(4).unwrap(), 0);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_mesh_of_more_than_32_members_uses_the_directory() {
+    assert!(count_directory_frames(33).unwrap() > 0);
 }

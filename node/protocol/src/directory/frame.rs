@@ -74,3 +74,10 @@ impl DirectoryFrame {
         Ok(frame)
     }
 }
+
+#[cfg(test)]
+meshwork_test_formats::pin_format!(
+    directory_frames,
+    meshwork_sync::Terms::NEWEST.version,
+    [DirectoryFrame]
+);

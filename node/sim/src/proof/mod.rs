@@ -40,7 +40,7 @@ pub use files::tiers::run_tiers;
 pub use hunt::{Caught, Hunt, hunt};
 pub(crate) use leaves::has_reused_dots;
 pub use linked::LinkedPlan;
-pub use providers::run_providers;
+pub use providers::{count_directory_frames, run_providers};
 pub use run::{Keep, Outcome, Plan};
 pub use schedule::{FaultKind, Planned, UnknownFault, schedule};
 pub use shrink::Shrunken;

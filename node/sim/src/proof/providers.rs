@@ -69,6 +69,41 @@ pub fn run_providers(seed: u64) -> Result<(), Violation> {
     })?
 }
 
+/// Returns the frames of the directory that a mesh with default settings sends, while each machine
+/// offers a folder and a film, and looks for those of the others.
+///
+/// # Errors
+/// If a lookup does not end, or another promise is broken.
+pub fn count_directory_frames(machines: usize) -> Result<u64, Violation> {
+    Simulation::new(Setup::lan(1, machines)).run(|world| async move {
+        let shared = share_films(&world).await;
+        shared.map_err(|error| Violation::Client(format!("among providers: {error}")))?;
+
+        let inner = world.inner.borrow();
+        let meters = inner.machines.iter().map(|it| &it.meter);
+        Ok(meters.map(|it| it.directory_frames).sum())
+    })?
+}
+
+async fn share_films(world: &World) -> Worked {
+    let machines = 0..world.machines();
+    world.acquaint_all();
+    machines.clone().for_each(|it| world.start(it));
+    world.sleep(Duration::from_secs(5)).await;
+
+    let photos: BTreeSet<Prefix> = ["photos/".parse()?].into();
+    for machine in machines {
+        let file = film_key(0)?;
+        world.with_node(machine, |node, clock| {
+            offer_folders(node, clock.now, &photos);
+            offer_content(node, clock.now, file, [0; 32], ANNOUNCED_BYTES_MIN);
+        })?;
+        world.look_up(machine, film_key(0)?, [0; 32]).await?;
+    }
+    world.sleep(Duration::from_secs(5)).await;
+    Ok(())
+}
+
 impl World {
     /// Calls the core of a running node, and carries out its outputs.
     pub(super) fn with_node<T>(
