@@ -54,6 +54,7 @@ mod mesh_key;
 mod namespaces;
 mod odd_names;
 mod open_files;
+mod partial_lists;
 mod privacy;
 mod query;
 mod readings;

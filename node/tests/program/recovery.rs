@@ -317,6 +317,18 @@ const FEATURES: &[Feature] = &[
         ..NOTHING
     },
     Feature {
+        name: "partial lists",
+        set_up: |w| w.kiosk.does("incr kiosk/sales 100"),
+        offline: |w| w.kiosk.does("incr kiosk/sales 1"),
+        together: |w| {
+            w.both("get kiosk/sales", 100 + w.fires);
+            let sales = (100 + w.fires).to_string();
+            w.kiosk.soon_has("get kiosk/sales --level quorum", &sales);
+            assert!(!w.kiosk.says("members --json").contains("phone/"));
+        },
+        ..NOTHING
+    },
+    Feature {
         name: "leaves and their transactions",
         set_up: |w| w.leaf_adds(100).sync(PATIENCE).unwrap(),
         after_backup: |w| w.leaf_adds(10).sync(PATIENCE).unwrap(),
@@ -379,12 +391,14 @@ fn every_feature_survives_two_fires() {
         world.fires = fires;
         world.laptop.does("sync --wait 20s");
         world.phone.does("sync --wait 20s");
+        world.kiosk.does("sync --wait 20s");
         world.safe.back_up(&world.server);
         world.each(|it| it.after_backup);
         world.server = Site::empty();
         world.each(|it| it.offline);
         world.laptop.stop();
         world.phone.stop();
+        world.kiosk.stop();
 
         let options = format!("--name server-{fires} --listen {}", world.address);
         let removed = world.safe.restore(&world.server, &options);
@@ -393,6 +407,7 @@ fn every_feature_survives_two_fires() {
         world.each(|it| it.alone);
         world.laptop.up();
         world.phone.up();
+        world.kiosk.up();
         world.each(|it| it.together);
     }
     assert_eq!(world.failed.take(), [""; 0]);
@@ -598,6 +613,8 @@ struct World {
     laptop: Site,
     /// A limited member.
     phone: Site,
+    /// A limited member with a partial list.
+    kiosk: Site,
     leaf: TempDir,
     sensor: TempDir,
     /// A replica of the JavaScript client, if Node.js is installed. It ends with its input.
@@ -634,7 +651,8 @@ impl World {
         serve_apps(&mut server, &apps);
         server.until_led();
         // As behind a router, no node answers at the address that these members advertise.
-        let [laptop, phone] = ["invite", "invite --write phone/"].map(|invite| {
+        let partial = "invite --write kiosk/ --member-list partial";
+        let [laptop, phone, kiosk] = ["invite", "invite --write phone/", partial].map(|invite| {
             Site::with(&[
                 "join",
                 &server.says(invite),
@@ -666,6 +684,7 @@ impl World {
             server,
             laptop,
             phone,
+            kiosk,
             address,
             apps,
             fires: 0,
