@@ -4,6 +4,21 @@
 #[expect(dead_code, reason = "only the decoders are called here")]
 mod message;
 
+/// The node's file of this name needs the rest of the node, so the fields are repeated here.
+mod figures {
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+    pub(crate) struct RoomUsage {
+        kept_bytes: u64,
+        cached_bytes: u64,
+        room_bytes: u64,
+        cache_bytes: u64,
+        disk_free_bytes: u64,
+        short: u64,
+        reads: u64,
+        warm_reads: u64,
+    }
+}
+
 use bytes::Bytes;
 use meshwork_sync::Key;
 
