@@ -44,6 +44,8 @@ fn main() -> std::io::Result<()> {
     seeds.insert("leaf_sends", sent);
     seeds.insert("leaf_receives", received);
     seeds.insert("claims_message", vec![meshwork_fuzz::claims::seed()]);
+    seeds.insert("directory_frame", meshwork_fuzz::directory::seeds());
+    seeds.insert("kademlia_message", meshwork_fuzz::kademlia::seeds());
     for (target, _) in TARGETS {
         let seeds = seeds.remove(target).unwrap_or_else(|| histories(target));
         let folder = Path::new(env!("CARGO_MANIFEST_DIR"))

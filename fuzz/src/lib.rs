@@ -9,9 +9,11 @@
 //! checked against the laws of merging and a plain model.
 
 pub mod claims;
+pub mod directory;
 pub mod doors;
 pub mod fields;
 pub mod identifiers;
+pub mod kademlia;
 pub mod leaves;
 pub mod members;
 pub mod merges;
@@ -41,10 +43,14 @@ pub const TARGETS: &[(&str, fn(&[u8]))] = &[
     ("context_decode", objects::context_decode),
     ("credential_decode", doors::credential_decode),
     ("custom_merge", |bytes| typed(bytes, merges::custom_merge)),
+    ("directory_frame", directory::directory_frame),
     ("document_chunks", texts::document_chunks),
     ("door_frames", doors::door_frames),
     ("file_value", transfer::file_value),
     ("invite_decode", doors::invite_decode),
+    ("kademlia_message", |bytes| {
+        typed(bytes, kademlia::kademlia_message)
+    }),
     ("leaf_receives", leaves::leaf_receives),
     ("leaf_sends", leaves::leaf_sends),
     ("keys_and_partitions", identifiers::keys_and_partitions),
