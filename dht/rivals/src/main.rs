@@ -8,6 +8,9 @@
 //!
 //! An answer of `libp2p-kad` always names up to 20 routers, so only `k` = 20 makes all parameters
 //! equal. With `k` = 8, its answers are longer than those of Meshwork.
+//!
+//! `libp2p-kad` also starts bootstraps by itself, after a timer. Their requests are not counted,
+//! but they open connections, so its figures vary between runs.
 
 mod ours;
 mod rival;

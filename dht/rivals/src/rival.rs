@@ -97,7 +97,10 @@ impl Rival {
                 else {
                     continue;
                 };
-                assert_eq!((at, id), (node, query), "no other query runs");
+                if (at, id) != (node, query) {
+                    // The requests of automatic bootstraps are not counted.
+                    continue;
+                }
 
                 found.extend(peers_in(result).iter().map(|peer| self.numbers[peer]));
                 if step.last {
@@ -188,7 +191,7 @@ fn behaviour(world: &World, node: usize) -> Kad {
     }
 
     // New contacts schedule a bootstrap, which no setting turns off. One that ends here, before a
-    // swarm can send its requests, cancels it. So both libraries start with the same buckets.
+    // swarm can send its requests, cancels it. Later events still start bootstraps.
     kad.bootstrap().expect("the node has contacts");
     while kad.iter_queries().next().is_some() {
         kad.iter_queries_mut().for_each(|mut query| query.finish());
