@@ -13,7 +13,7 @@
 
 use crate::{
     AgreedFile, Content, DiskFile, FileFacts, FileForm, FolderPath, FolderRecord, MovedFile,
-    NewFile, NewVersion, Removal, SentFile, Step, VersionId,
+    NewFile, NewVersion, Removal, SentFile, Step, VersionId, placeholder_of, without_placeholder,
 };
 
 /// The disk, the mesh and the records, as the steps use them.
@@ -370,6 +370,12 @@ fn add<H: FolderHost>(
     let files = added.iter().map(|(_, (_, file))| file.clone());
     let recorded = host.record_all(files.map(FolderRecord::Placing).collect());
     added.retain(|(_, (at, _))| results.note(*at, recorded.clone()).is_some());
+    added.retain(|(_, (at, file))| {
+        let cancel = || host.record(FolderRecord::Cancelled(file.path.clone()));
+        let is_wanted = or_undo(host, expect_other_form(host, file), cancel);
+        results.note(*at, is_wanted).is_some()
+    });
+
     let (staged, files): (Vec<H::Staged>, Vec<(usize, AgreedFile)>) = added.into_iter().unzip();
     let paths = files.iter().map(|(_, file)| &file.path);
     let placed = host.place(staged.into_iter().zip(paths).collect());
@@ -380,6 +386,21 @@ fn add<H: FolderHost>(
             at,
             placed.and_then(|()| host.record(FolderRecord::Agreed(file))),
         );
+    }
+}
+
+/// Checks that the file or placeholder which a new file is to succeed has stayed in its place. If a
+/// user has moved or deleted it since the plan, its other form would bring the old name back.
+fn expect_other_form<H: FolderHost>(host: &H, file: &AgreedFile) -> Result<(), H::Error> {
+    let other_path = match file.form {
+        FileForm::Whole => Some(placeholder_of(&file.path)),
+        FileForm::Placeholder => without_placeholder(&file.path),
+    };
+    let other = other_path.and_then(|path| host.agreed(&path));
+
+    match other.filter(|it| it.versions == file.versions && !it.is_leaving) {
+        Some(other) if host.look(&other.path)?.is_none() => Err(host.changed(&other.path)),
+        Some(_) | None => Ok(()),
     }
 }
 

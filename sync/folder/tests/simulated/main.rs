@@ -29,6 +29,7 @@ use meshwork_folder::{
     AgreedFile, FolderAge, FolderPath, FolderRecord, Step, VersionId, carry_out,
 };
 
+use crate::disk::{content, path};
 use crate::host::{SimHost, writer};
 use crate::world::{Machine, Planted, WITH_POWER_CUTS, WITH_WINDOWS, World};
 
@@ -269,6 +270,41 @@ fn folders_agree_at_rest_and_lose_nothing() {
             ..World::new(seed, None)
         });
         panic!("seed {seed} has another result the second time");
+    }
+}
+
+#[test]
+fn a_file_that_leaves_its_place_while_it_changes_its_form_does_not_return() {
+    for earlier_changes in 0..2 {
+        let world = RefCell::new(World::new(1, None));
+        world.borrow_mut().machines[1].rules.on_demand_above = Some(0);
+        world.borrow_mut().write(0, &path("d/a.txt"), content(1));
+        come_to_rest(&world);
+
+        let files = || Vec::from_iter(world.borrow().machines[1].disk.files.values().cloned());
+        let change_form = || {
+            let files = files();
+            world.borrow_mut().wish(1, &files);
+        };
+        for _ in 0..earlier_changes {
+            change_form();
+            come_to_rest(&world);
+        }
+
+        change_form();
+        let steps = plan(&world, 1).unwrap();
+        assert!(matches!(steps[..], [Step::Show(_)]), "{steps:?}");
+        let file = files().remove(0);
+        world.borrow_mut().delete(1, &file);
+
+        let host = SimHost {
+            world: &world,
+            number: 1,
+            is_killed: Cell::new(false),
+        };
+        carry_out(steps, &host);
+        come_to_rest(&world);
+        assert!(files().is_empty());
     }
 }
 

@@ -114,7 +114,7 @@ impl World {
     }
 
     /// Writes a file in place, or replaces it as most editors do.
-    fn write(&mut self, on: usize, to: &FolderPath, new: Content) {
+    pub(crate) fn write(&mut self, on: usize, to: &FolderPath, new: Content) {
         if self.machines[on].disk.is_blocked(to) {
             return;
         }
@@ -142,7 +142,7 @@ impl World {
         self.report(on, to);
     }
 
-    fn delete(&mut self, on: usize, file: &SimFile) {
+    pub(crate) fn delete(&mut self, on: usize, file: &SimFile) {
         let disk = &mut self.machines[on].disk;
         let slot = disk.rules.slot(&file.path);
         disk.cache(&file.path);
@@ -221,7 +221,7 @@ impl World {
     }
 
     /// Asks for the content of a file, or frees it.
-    fn wish(&mut self, on: usize, files: &[SimFile]) {
+    pub(crate) fn wish(&mut self, on: usize, files: &[SimFile]) {
         let file = self.random.pick(files);
         let machine = &mut self.machines[on];
         let slot = machine.disk.rules.slot(&file.path);
