@@ -25,6 +25,7 @@ mod batch;
 mod busy_files;
 mod change_times;
 mod chosen;
+mod confirmed;
 mod content;
 mod control;
 mod copies;

@@ -28,6 +28,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::chosen::ChosenFiles;
+use super::confirmed::ConfirmedContents;
 use super::content::is_of;
 use super::control::{self, SyncMarker, is_control};
 use super::journal::RecordFile;
@@ -108,6 +109,8 @@ impl OpenFolder {
         state
             .change_times
             .advance(disk_time(&lock)?.min(marker.checked_ns.unwrap_or(i64::MAX)));
+        state.doubted.confirmed = ConfirmedContents::read(&folder);
+
         let opened = Self {
             // Each read shows at least the versions that earlier ones have shown.
             mesh: mesh.with_new_session(),

@@ -11,11 +11,13 @@ use futures::future::join_all;
 use meshwork_base::internals::tasks::JoinSet;
 use meshwork_folder::{AgreedFile, FileForm, FolderPath, FolderRecords};
 use meshwork_membership::NodeId;
+use meshwork_node::ContentTier;
 use meshwork_node::internals::mesh::{OtherMembers, other_members, wake_link};
-use meshwork_node::internals::transfer::KeepWish;
+use meshwork_node::internals::transfer::{Contents, KeepWish};
 use meshwork_store::content::ContentId;
 use tokio::time::Instant;
 
+use super::confirmed::{self, ConfirmedContents};
 use super::content::{id_of, is_short};
 use super::delivery::ASKED_AT_ONCE;
 use super::open::OpenFolder;
@@ -39,6 +41,9 @@ pub(super) struct DoubtedContents {
     unchecked: BTreeSet<FolderPath>,
     /// Files without an answer from their holders, or with the reason why they were not supplied.
     pub(super) unconfirmed: BTreeMap<FolderPath, Option<String>>,
+    /// The contents that the folder has sent or fetched since the last check. The node delivers them.
+    transferred: BTreeSet<ContentId>,
+    pub(super) confirmed: ConfirmedContents,
 }
 
 /// The answer of a content's holders. Of several answers, the greatest counts.
@@ -97,6 +102,7 @@ impl ContentChecks {
         let DoubtedContents {
             unchecked,
             unconfirmed,
+            ..
         } = &mut state.doubted;
         if self.all_at <= now {
             self.all_at = now + CHECK_EVERY;
@@ -115,10 +121,12 @@ impl ContentChecks {
                 Vec::from_iter(std::mem::take(unchecked)),
             );
             self.running.spawn_blocking(move || {
+                folder.confirm_delivered();
                 let batches = slots.chunks(ASKED_AT_ONCE);
                 for batch in batches.take_while(|_| !folder.stop.is_cancelled()) {
                     folder.check_contents(batch);
                 }
+                folder.store_confirmed();
             });
         } else if !unconfirmed.is_empty() && self.retry_at.is_none() {
             self.retry_at = Some(now + self.retry_pause);
@@ -145,13 +153,88 @@ impl DoubtedContents {
         }
         self.unconfirmed.remove(slot);
         let is_transferred = before.placing.contains_key(slot) || before.sending.contains_key(slot);
-        if can_supply(file) && !is_transferred {
+        if can_supply(file) && is_transferred {
+            self.transferred.insert(id_of(&file.content));
+        } else if can_supply(file) {
             self.unchecked.insert(slot.clone());
         }
     }
 }
 
 impl OpenFolder {
+    /// Takes the transferred contents that the node has delivered for confirmed. This blocks.
+    fn confirm_delivered(&self) {
+        let transferred = std::mem::take(&mut self.state.lock().doubted.transferred);
+        let Some(contents) = self.contents_with_cold_storage() else {
+            return;
+        };
+        let not_safe = self.runtime.block_on(contents.not_safe());
+        // A node that stops answers with an empty list.
+        if self.stop.is_cancelled() {
+            return;
+        }
+
+        let doubted = &mut self.state.lock().doubted;
+        doubted.transferred.extend(&transferred & &not_safe);
+        for id in transferred.difference(&not_safe) {
+            doubted.confirmed.add(*id);
+        }
+    }
+
+    /// Keeps the confirmed contents for the next start. This blocks.
+    fn store_confirmed(&self) {
+        let encoded = {
+            let state = &mut *self.state.lock();
+            let present = state.records.agreed.values().map(|it| id_of(&it.content));
+            state.doubted.confirmed.encode_changes(present)
+        };
+
+        if let Some(encoded) = encoded.filter(|_| self.check().is_ok())
+            && let Err(error) = confirmed::write(&self.folder, &encoded)
+        {
+            tracing::debug!(%error, "the contents are confirmed anew after the next start");
+        }
+    }
+
+    fn contents_with_cold_storage(&self) -> Option<Contents> {
+        let contents = self.contents().ok()?;
+        contents.tier_of(self.mesh.id()).map(|_| contents)
+    }
+
+    /// Remembers the answers of a check, in a mesh with cold storage.
+    fn note_presence(&self, found: &BTreeMap<ContentId, ContentPresence>) {
+        if self.contents_with_cold_storage().is_none() {
+            return;
+        }
+
+        let confirmed = &mut self.state.lock().doubted.confirmed;
+        for (id, presence) in found {
+            match presence {
+                ContentPresence::Confirmed => confirmed.add(*id),
+                ContentPresence::Missing | ContentPresence::Elsewhere => confirmed.remove(*id),
+                ContentPresence::Unknown => {}
+            }
+        }
+    }
+
+    /// Drops the confirmed contents from a check while a cold member sleeps, which may have them.
+    async fn without_dormant(&self, mut ids: Vec<ContentId>) -> Vec<ContentId> {
+        let Some(contents) = self.contents_with_cold_storage() else {
+            return ids;
+        };
+        let others = self.other_members().await;
+        let mut asleep = others
+            .instances
+            .keys()
+            .filter(|it| !others.awake.contains(it));
+
+        if asleep.any(|it| contents.tier_of(*it) == Some(ContentTier::Cold)) {
+            let state = self.state.lock();
+            ids.retain(|id| !state.doubted.confirmed.contains(*id));
+        }
+        ids
+    }
+
     /// Checks the contents of some files, and supplies the missing contents. This blocks.
     fn check_contents(&self, slots: &[FolderPath]) {
         // A metered node sends no content, and spares its links. Earlier doubts stay.
@@ -168,9 +251,12 @@ impl OpenFolder {
                 .collect()
         };
         let ids = files.iter().map(|(_, it)| id_of(&it.content)).collect();
-        let Ok(found) = self.wait(self.presence_of(ids)) else {
+        let asked = async { self.presence_of(self.without_dormant(ids).await).await };
+        let Ok(found) = self.wait(asked) else {
             return;
         };
+        self.note_presence(&found);
+
         let mut unconfirmed = Vec::new();
         for (slot, file) in files {
             let reason = match found.get(&id_of(&file.content)) {
@@ -194,7 +280,7 @@ impl OpenFolder {
         state.doubted.unconfirmed.extend(unconfirmed);
     }
 
-    /// Asks the connected members for contents. Returns the answers of the holders about the rest.
+    /// Asks the connected members for contents, and then the holders of the rest.
     async fn presence_of(
         &self,
         ids: Vec<ContentId>,
@@ -207,6 +293,7 @@ impl OpenFolder {
                 contents.spare(id);
             }
             if places.is_safe || (others.instances.is_empty() && places.here_bytes == id.bytes) {
+                found.insert(id, ContentPresence::Confirmed);
                 continue;
             }
             let mut holders = contents.likely_holders(id).await;

@@ -215,3 +215,32 @@ fn a_member_is_marked_as_cold_and_back() {
         tier(&one, "photos/cat.jpg").is_empty().then_some(())
     });
 }
+
+#[test]
+#[ignore = "long"]
+fn a_folder_sends_no_confirmed_photo_again_while_the_cold_storage_sleeps() {
+    let mut sites = household();
+    let mut desk = Desk::new(sites.remove("laptop").unwrap(), &[]);
+    for number in 1..=PHOTOS {
+        desk.write(&format!("{number}.jpg"), photo(number, PHOTO_BYTES));
+    }
+    desk.wait();
+    eventually("the cold storage has every photo", || {
+        (held_bytes(&sites["nas"]) >= PHOTOS * PHOTO_BYTES).then_some(())
+    });
+    desk.wait();
+
+    sites.get_mut("nas").unwrap().stop();
+    desk.site.stop();
+    start("laptop", &mut desk.site);
+    eventually("the absence is noticed", || {
+        let status = desk.site.ok(&["status"]);
+        (desk.site.alive() == 2 && status.contains("down")).then_some(())
+    });
+
+    let before = held_bytes(&sites["cloud"]);
+    desk.write("new.jpg", photo(100, MIB));
+    desk.wait();
+    assert!(held_bytes(&sites["cloud"]) <= before + 2 * MIB);
+    assert!(get(&sites["cloud"], "photos/album/new.jpg") == photo(100, MIB));
+}

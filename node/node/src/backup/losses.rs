@@ -171,7 +171,7 @@ fn files(status: &Status, replicas: &Availability, wanted: usize) -> LossAnswer 
         },
     );
     if holders.len() > 1 && alone > 0 {
-        answer.text += &format!("; contents that only this node has: {alone}");
+        answer.text += &format!("; contents on this node without a reachable second copy: {alone}");
     } else if wanted == 1 {
         answer.text += ", because a namespace keeps one copy of each";
     }
