@@ -9,7 +9,8 @@
 //!   minimum time of a suspicion is enough.
 //! * `Left` is accepted from the leaving member itself, or from the same number of distinct peers.
 //!   From one peer, it only means that the member has left rather than failed if it stops
-//!   answering. If the member is down already, one peer is enough.
+//!   answering. If the member is down already, one peer is enough. So is one administrator for a
+//!   member with a partial list, whose goodbye may reach only a single host.
 //! * A claim by another member may raise an incarnation by at most [`JUMP_MAX`]; the owner may
 //!   raise it to any value. If an incarnation is so far above the owner's own claims that it cannot
 //!   be the owner's, it was forged, and this node believes the owner.
@@ -247,7 +248,10 @@ impl Membership {
     }
 
     fn handle_goodbye(&mut self, now: Time, from: NodeId, claim: &Claim) {
-        let enough = self.config.confirmations.max(1);
+        let enough = match self.partial.contains(&claim.id) && !self.limited.contains(&from) {
+            true => 1,
+            false => self.config.confirmations.max(1),
+        };
         let Some(record) = self.table.get_mut(claim.id) else {
             return;
         };
