@@ -13,6 +13,7 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use hyper::body::Body as HttpBody;
 use meshwork_node::internals::access::{Access, Authority};
+use meshwork_sync::{Grant, Right};
 use tokio_util::sync::CancellationToken;
 
 use super::answer::{AnswerBody, LastFrame};
@@ -31,8 +32,13 @@ pub(super) async fn end_with_token(door: Door, route: &ApiRoute, request: Reques
     let authority = || {
         let access = access.clone()?;
         let need = route.need(&uri).ok().flatten();
-        // A limited member may wait for all its own writes, although it may not read all keys.
-        let need = need.filter(|it| it.within.is_some() || uri.path() != "/v1/sync");
+        // A limited member may report on itself, and wait for all its own writes, although it may
+        // not read all keys.
+        let is_own_matter = |it: &Grant| {
+            let only_waits = it.right == Right::Read || uri.path() == "/v1/sync";
+            it.within.is_none() && only_waits && matches!(route.need_of_node(&uri), Ok(None))
+        };
+        let need = need.filter(|it| !is_own_matter(it));
         Some(Authority::new(access, need, &door.mesh))
     };
     let response = tokio::select! {
