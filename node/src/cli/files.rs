@@ -134,18 +134,30 @@ impl FileSearch<'_> {
         Ok(())
     }
 
-    /// Returns the file with this name, if it exists.
+    /// Returns the file with this name, if it exists. Fails if too few replicas can tell.
     pub(super) fn one(self, name: &[u8]) -> Result<Option<ListedFile>, Failure> {
-        Ok(self.first(name)?.filter(|file| file.key.0.as_ref() == name))
+        let page = self.first_page(name)?;
+        let file = page.files.into_iter().find(|it| it.key.0.as_ref() == name);
+        if file.is_some() || !page.stale {
+            return Ok(file);
+        }
+
+        let name = String::from_utf8_lossy(name);
+        let message = format!("{name} is not on this node, and too few replicas can be reached");
+        Err(Failure::new(Exit::Unavailable, message)
+            .hint("see which members are offline: `meshwork status`"))
     }
 
     /// Returns the first file under a prefix.
     pub(super) fn first(self, prefix: &[u8]) -> Result<Option<ListedFile>, Failure> {
+        Ok(self.first_page(prefix)?.files.into_iter().next())
+    }
+
+    fn first_page(self, prefix: &[u8]) -> Result<FilesPage, Failure> {
         let path = ApiPath::from("files")
             .with("prefix", prefix)
             .with("limit", "1");
-        let page: FilesPage = self.door.get(self.reach.on(path))?;
-        Ok(page.files.into_iter().next())
+        self.door.get(self.reach.on(path))
     }
 }
 

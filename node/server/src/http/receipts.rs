@@ -146,7 +146,11 @@ pub(super) async fn locate(
     let timeout = options(None, timeout_ms)?.timeout;
     let (located, mut versions) = locate_versions(&door.mesh, &key, timeout).await?;
     if !located.is_known {
-        return Err(DoorFailure::not_found());
+        let mut copies = located.replicas.iter();
+        return Err(match copies.any(|(_, copy)| *copy == Copy::Unknown) {
+            true => DoorFailure::not_found_stale(),
+            false => DoorFailure::not_found(),
+        });
     }
     let status = door.status().await?;
     versions.retain(|id, version| {
