@@ -130,9 +130,9 @@ pub mod mesh {
     pub use crate::mesh::serving::{
         ClaimsStatus, NodeStalls, OtherMembers, UndeliveredKeys, claims_status, client_limits,
         compare_with_servers, copies_least, data_files, derive_key, export_span, exports_spans,
-        file_contents, has_ended_lifetime, has_writes, is_encrypted, member_names, mirror_for,
-        node_span, node_stalls, other_members, responds, set_user, store_failure, undelivered_keys,
-        unsafe_contents, unused_name, user_of, wake_link,
+        file_contents, grants_of_member, has_ended_lifetime, has_writes, is_encrypted,
+        member_names, mirror_for, node_span, node_stalls, other_members, responds, set_user,
+        store_failure, undelivered_keys, unsafe_contents, unused_name, user_of, wake_link,
     };
     pub use crate::mesh::{Departure, depart, placed, recall_documents};
 }

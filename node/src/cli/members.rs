@@ -12,6 +12,7 @@ use meshwork::internals::doors::answers::members::{
 use meshwork::internals::doors::answers::node::NodeReport;
 use meshwork::internals::protocol::{Availability, MemberStatus};
 use meshwork::internals::shell_word;
+use meshwork_sync::Grant;
 use serde_json::{Value as Json, json};
 
 use super::api_path::ApiPath;
@@ -86,14 +87,14 @@ read or wrote before stays where it is. To limit a machine from the start: `mesh
 
 Examples:
   meshwork members limit phone --write notes/ --read stats/
-  meshwork members limit shop-3 --write shops/3/ --member-list partial
+  meshwork members limit shop-3 --member-list partial
   meshwork members limit phone --everything")]
 struct LimitArgs {
     /// Its name, its id, or the first digits of its id
     #[arg(value_name = "NODE")]
     node: String,
     /// Allow writing and reading keys that begin with this, such as notes/ or notes/ann; can be repeated
-    #[arg(long, value_parser = keys, value_name = "KEYS", required_unless_present_any = ["read", "everything"])]
+    #[arg(long, value_parser = keys, value_name = "KEYS", required_unless_present_any = ["read", "member_list", "everything"])]
     write: Vec<String>,
     /// Allow reading keys that begin with this; '*' for all; can be repeated
     #[arg(long, value_parser = keys, value_name = "KEYS")]
@@ -320,11 +321,23 @@ fn limit(folder: &Path, args: &LimitArgs) -> Result<(), Failure> {
     if args.json {
         return output::json(&limited);
     }
-    let (name, may) = (&limited.name, limited.may.join(", "));
+    let (name, may) = (&limited.name, rights_in_words(&limited.may));
     output::line(output::one_line(&match may.is_empty() {
         true => format!("{name} may read and write everything."),
         false => format!("{name} may only {may}."),
     }))
+}
+
+/// Joins the grants of a member. A partial list is a limit, so it stands apart from the rights.
+pub(super) fn rights_in_words(may: &[String]) -> String {
+    let partial = Grant::PARTIAL_LIST.to_string();
+    let rights = may.iter().filter(|it| **it != partial);
+    let rights = Vec::from_iter(rights.map(String::as_str)).join(", ");
+
+    match may.contains(&partial) {
+        true => format!("{rights} (partial list)"),
+        false => rights,
+    }
 }
 
 /// A limited member has no vote. Scripts are only warned, because the command has never asked them.

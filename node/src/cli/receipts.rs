@@ -51,6 +51,8 @@ The version vector of a copy has the number of the latest write that it has seen
 * marks a missing earlier write. A copy is `behind` if another has all its writes and more, \
 `concurrent` if it and another each lack a write, and `ahead` if it has all writes and another does not.
 
+For a file above 64 KiB, the last line names the providers of its content, and the hops of their lookup.
+
 Example:
   meshwork where notes/today")]
 pub(crate) struct WhereArgs {

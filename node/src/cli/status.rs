@@ -172,7 +172,10 @@ fn row(member: &MemberStatus, role: MemberRole) -> [String; 8] {
         state.push_str(&format!(", disk {failure}"));
     }
     if let Some(may) = &member.may {
-        state.push_str(&format!(", may only {}", may.join(", ")));
+        state.push_str(&format!(
+            ", may only {}",
+            super::members::rights_in_words(may)
+        ));
         if member.refused_changes > 0 {
             state.push_str(&format!("; {} changes refused", member.refused_changes));
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
 
+use meshwork::Ticket;
 use meshwork_leaf::Leaf;
 use serde_json::json;
 
@@ -109,10 +110,7 @@ fn a_limit_makes_a_list_partial_or_whole_again() {
     acme.until_ok("the new grant arrives", &["get", "firmware/version"]);
     until_listed(&acme, "cloud acme");
 
-    does(
-        &cloud,
-        "members limit acme --write acme/ --member-list whole",
-    );
+    does(&cloud, "members limit acme --member-list whole");
     until_listed(&acme, "cloud acme rival");
     acme.until_ok("it writes", &["put", "acme/x", "1", "--level", "quorum"]);
 }
@@ -121,7 +119,8 @@ fn a_limit_makes_a_list_partial_or_whole_again() {
 fn only_a_limited_member_gets_a_partial_list() {
     let cloud = server();
     cloud.refuses(
-        &["invite", "--member-list", "partial"], 6,
+        &["invite", "--member-list", "partial"],
+        6,
         "only a limited member",
     );
 }
@@ -184,8 +183,10 @@ fn a_file_comes_from_a_member_that_the_reader_has_never_heard_of() {
     until_listed(&reader, "cloud b c reader");
     cloud.kill();
     others[0].kill();
-    eventually("the reader misses both", || {
-        (reader.alive() == 2).then_some(())
+    within(3 * PATIENCE, "the reader misses both", || {
+        let members = reader.json(&["status", "--json"])["status"]["members"].take();
+        let members = members.as_array().unwrap().iter();
+        (members.filter(|it| it["state"] == "down").count() == 2).then_some(())
     });
     assert!(!listed(&reader).contains("nas"));
 
@@ -209,4 +210,52 @@ fn a_small_mesh_names_the_providers_of_a_file_without_a_lookup() {
     let providers = &cloud.json(&["where", "photos/cat", "--json"])["providers"];
     assert_eq!(providers["members"][0]["name"], "cloud");
     assert_eq!(providers["hops"], json!(null));
+}
+
+#[test]
+fn a_ticket_names_no_member_that_was_limited_after_its_admission() {
+    let cloud = server();
+    let rival = Site::joined("rival", &cloud.invite());
+    until_listed(&rival, "cloud rival");
+    let hosts = || cloud.invite().parse::<Ticket>().unwrap().others.len();
+    eventually("a ticket names the rival", || (hosts() == 1).then_some(()));
+
+    does(&cloud, "members limit rival --write rivalry/");
+    assert_eq!(hosts(), 0);
+}
+
+#[test]
+fn a_laptop_that_was_off_hears_from_the_only_server_that_a_gateway_has_left() {
+    let cloud = server();
+    let mut laptop = Site::joined("laptop", &cloud.invite());
+    let shop = gateway(&cloud, "shop", "--write shop/");
+    until_listed(&laptop, "cloud laptop shop");
+
+    laptop.stop();
+    does(&shop, "leave --yes");
+    laptop.up();
+    until_listed(&laptop, "cloud laptop");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_gateway_without_its_uplink_runs_its_doctor_and_denies_no_file() {
+    let cloud = server();
+    let shop = gateway(&cloud, "shop", "--read photos/");
+    until_listed(&shop, "cloud shop");
+    fs::write(cloud.path("cat"), photo(1)).unwrap();
+    cloud.ok(&["files", "put", "photos/", &cloud.path("cat")]);
+    shop.refuses(&["files", "get", "photos/dog"], 4, "there is no file");
+
+    cloud.signal("-STOP");
+    shop.ok(&["doctor"]);
+    eventually("the shop misses the server", || {
+        (shop.alive() == 1).then_some(())
+    });
+    shop.refuses(
+        &["files", "get", "photos/cat", "-o", "-"],
+        5,
+        "too few replicas",
+    );
+    shop.refuses(&["where", "photos/cat"], 4, "too few replicas");
 }

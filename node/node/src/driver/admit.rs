@@ -291,7 +291,9 @@ impl Admit {
         let reached = alive.filter_map(|other| {
             let path = self.net.path(other.id)?;
             let certificates = self.net.lineage(other.id)?.len();
-            let admits = self.net.may_admit(other.id) && fits_mesh(node, certificates);
+            // A member that was limited later may belong to another customer than the new node.
+            let has_right = self.net.may_admit(other.id) && node.lets_in(other.id);
+            let admits = has_right && fits_mesh(node, certificates);
             let seen = Address::from(path.address);
             let told = other.meta.places();
             let told: Vec<Address> = told.filter_map(|at| at.parse().ok()).collect();

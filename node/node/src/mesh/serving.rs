@@ -11,7 +11,7 @@ use meshwork_membership::{NodeId, State};
 use meshwork_protocol::Node;
 use meshwork_protocol::internals::{disk_wait, silent_members, stalled_members};
 use meshwork_store::encryption::DataFiles;
-use meshwork_sync::{Key, Prefix, Right, StoreFailure};
+use meshwork_sync::{Grant, Key, Prefix, Right, StoreFailure};
 
 use crate::driver::limits::Limits;
 use crate::mesh::Mesh;
@@ -191,6 +191,12 @@ pub async fn member_names(mesh: &Mesh, members: BTreeSet<NodeId>) -> Vec<String>
         described.collect()
     });
     names.await.unwrap_or_default()
+}
+
+/// Returns the grants of a member, which are empty for an administrator.
+pub async fn grants_of_member(mesh: &Mesh, id: NodeId) -> Vec<Grant> {
+    let grants = mesh.call(move |node, _| Some(node.grants_of(id)?.to_vec()));
+    grants.await.flatten().unwrap_or_default()
 }
 
 /// Lists the other members, without those that have left.

@@ -27,7 +27,7 @@ pub(crate) enum DirectoryFrame {
 
 /// The directory has refused a frame because of a fault of the peer.
 ///
-/// Nothing has changed.
+/// Nothing has changed, except that a guest keeps the members that a refused answer has introduced.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RejectDirectory {

@@ -9,6 +9,7 @@ use meshwork_node::MemberTier;
 use meshwork_node::internals::admin::is_cold;
 use meshwork_node::internals::admin::{self, plan_failover, zone_backlogs, zone_risks};
 use meshwork_node::internals::backup::{archive_statuses, loss_answers};
+use meshwork_node::internals::mesh::grants_of_member;
 use meshwork_node::{RemoveError, RequestError};
 use meshwork_protocol::internals::RemoveZones;
 use meshwork_protocol::{MemberShare, MemberStatus};
@@ -238,7 +239,7 @@ pub(super) struct MemberLimits {
     #[serde(default)]
     read: Vec<String>,
     /// With `partial`, the member learns nothing about members with which it shares no key. Without
-    /// this field, it keeps its present kind of list.
+    /// this field, it keeps its present kind of list. With only this field, it keeps its keys.
     member_list: Option<ListExtentChoice>,
     /// Lifts all limits of the member.
     #[serde(default)]
@@ -251,7 +252,16 @@ pub(super) async fn limit(
 ) -> JsonResult<MemberRights> {
     let status = door.status().await?;
     let member = status.find(&wanted.member)?;
+    let present = grants_of_member(&door.mesh, id_of(member)?).await;
     let mut grants = grants(&wanted.write, &wanted.read)?;
+    if grants.is_empty() && wanted.member_list.is_some() && !wanted.everything {
+        grants.extend(
+            present
+                .iter()
+                .filter(|it| **it != Grant::PARTIAL_LIST)
+                .cloned(),
+        );
+    }
     if wanted.everything != grants.is_empty() {
         let message = "name the keys that the member may write or read, or set `everything`";
         return Err(DoorFailure::bad("bad_grants", message));
@@ -271,11 +281,7 @@ pub(super) async fn limit(
     }
 
     // New grants must not show a customer's machine all other customers by accident.
-    let was_partial = member
-        .may
-        .iter()
-        .flatten()
-        .any(|it| *it == Grant::PARTIAL_LIST.to_string());
+    let was_partial = present.contains(&Grant::PARTIAL_LIST);
     match wanted.member_list {
         Some(ListExtentChoice::Partial) => add_partial_list(&door, &mut grants).await?,
         None if was_partial && !wanted.everything => grants.push(Grant::PARTIAL_LIST),
