@@ -66,6 +66,7 @@ pub(crate) mod mesh_key;
 pub(crate) mod missing;
 pub(crate) mod namespace;
 pub(crate) mod nearest;
+mod node_runtime;
 pub(crate) mod op;
 pub(crate) mod open;
 mod otlp;

@@ -30,7 +30,7 @@ use super::log_output::LogOutput;
 use super::logging::LogForm;
 use super::otlp::Collector;
 use super::signals::Signals;
-use super::{logging, output};
+use super::{logging, node_runtime, output};
 use meshwork::internals::platform;
 
 #[derive(Debug, Args)]
@@ -149,15 +149,10 @@ pub(crate) fn run(folder: &Path, args: &UpArgs) -> Result<(), Failure> {
         .as_ref()
         .and_then(|_| usize::try_from(platform::memory_bytes()? / 2).ok());
     limit_query_memory(QUERY_BYTES_MAX.saturating_add(for_views.unwrap_or(0)));
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(workers())
-        .enable_all()
-        .build()?;
+    let runtime = node_runtime::start()?;
     let signals = runtime.block_on(async { Signals::listen() })?;
     bound_the_stop()?;
     let ended = runtime.block_on(start(folder, args, key, signals));
-    // The node has stopped. Only the lookup of a name may still be running, and could take long.
-    runtime.shutdown_background();
     match ended {
         Err(failure) if args.as_service && failure.exit == Exit::Out => {
             output::failure(&failure);
@@ -188,13 +183,6 @@ async fn start(
     let member = Member::load(folder);
     let member = member.map_err(|error| first_start::failure(folder, &error))?;
     serve(folder, &member, args, signals).await
-}
-
-/// The number of worker threads: half of the processors, and at least one. The others are for the
-/// disk thread and for the network code of the kernel. A superfluous worker would wake up in vain
-/// for every message.
-fn workers() -> usize {
-    std::thread::available_parallelism().map_or(1, |all| (all.get() / 2).max(1))
 }
 
 /// Warns about problems that keep the node from doing all of its work.
