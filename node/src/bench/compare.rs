@@ -81,8 +81,6 @@ impl Comparison<'_> {
             let name = rival.way().name();
             match rival.version() {
                 Ok(version) => {
-                    self.stage
-                        .tell(format_args!("starting three nodes of {name} {version}"));
                     report.rival(rival.way(), version);
                     let servers = ServerGroup::start(*rival, folder, self.stage)?;
                     groups.push(Box::new(servers));

@@ -10,6 +10,7 @@ mod compare;
 mod fleet;
 mod http2;
 mod load;
+mod machine;
 mod ours;
 mod page_cache;
 mod recovery;
@@ -29,6 +30,7 @@ use crate::cli::output;
 use crate::demo::stage::Stage;
 use args::{LoadArgs, MeshArgs, StrongArgs};
 use compare::Comparison;
+use machine::MeasuredMachine;
 use ours::{Caching, KeyKind};
 use rivals::Rival;
 use soak::SoakArgs;
@@ -58,6 +60,8 @@ pub(crate) enum BenchCommand {
 const CLIENTS_MAX: u16 = 4096;
 
 pub(crate) fn run(command: &BenchCommand) -> Result<(), Failure> {
+    output::note(MeasuredMachine::default());
+
     match command {
         BenchCommand::Mesh(args) => {
             let kind = KeyKind::Mergeable(args.level.into(), caching(args)?);

@@ -179,6 +179,10 @@ impl RecoveryBench<'_> {
             output::note("restic is skipped: it is not installed");
             return Ok(());
         }
+
+        let version = Command::new("restic").arg("version").output()?.stdout;
+        output::note(String::from_utf8_lossy(&version).trim());
+
         self.timed("restic backup, files", "restic --no-cache backup files")?;
         self.remove(&["files"])?;
         self.timed(

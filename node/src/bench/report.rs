@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use super::compare::Rounds;
 use super::load::{Load, Round, Way, What, median, middle};
+use super::machine::MeasuredMachine;
 use crate::cli::output;
 use meshwork::internals::platform::resident_bytes;
 
@@ -21,6 +22,7 @@ pub(super) fn resident_mb(process: u32) -> Option<f64> {
 /// The measured figures.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct BenchReport {
+    machine: MeasuredMachine,
     /// The version of the first other product that was measured.
     rival: Option<String>,
     /// The versions of all other products that were measured.

@@ -46,6 +46,8 @@ fn a_short_comparison_measures_both_apis_and_removes_its_files() {
         let said = String::from_utf8(output.stderr).unwrap();
         assert!(output.status.success(), "{said}");
         let report: Json = serde_json::from_slice(&output.stdout).unwrap();
+        assert!(said.contains("SHA instructions: "), "{said}");
+        assert_eq!(report["machine"]["meshwork"], env!("CARGO_PKG_VERSION"));
         let rows = report["rows"].as_array().unwrap();
         let ways = rows.iter().map(|row| [&row["what"], &row["way"]]);
         let ways: Vec<[&Json; 2]> = ways.collect();

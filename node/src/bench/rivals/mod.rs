@@ -113,6 +113,10 @@ fn version_in(said: &str) -> Option<&str> {
 
 impl ServerGroup {
     pub(super) fn start(rival: Rival, folder: &Path, stage: &Stage) -> Result<Self, Failure> {
+        let name = rival.way().name();
+        let version = rival.installed().map_err(BenchFailed)?;
+        stage.tell(format_args!("starting three nodes of {name} {version}"));
+
         let ports = free_ports()?;
         let (clients, peers) = ports.split_at(3);
         let both = (1..).zip(clients.iter().zip(peers));
