@@ -5,6 +5,9 @@
 //! sizes, for example `files=100000 photos=10000 mib=10240 renamed_mib=10240 rounds=1`. A size of 0
 //! leaves its measurement out, and `rivals=0` the other products. All processes run in a network
 //! namespace of their own, on loopback. `neighbours=1` measures mirrors, with and without their server.
+//!
+//! `SYNCTHING` names several programs, separated by colons, of which the fastest counts. `MESHWORK`
+//! names another build.
 #![expect(
     clippy::print_stdout,
     clippy::unwrap_used,
@@ -32,6 +35,8 @@ use products::{Pair, Product};
 const INSIDE: &str = "MESHWORK_BENCH_INSIDE";
 const MIB: u64 = 1 << 20;
 const FILES_PER_FOLDER: u64 = 100;
+/// Maximum length of a file whose content is part of its key.
+const SHORT_BYTES_MAX: u64 = 64 << 10;
 /// The number of files in the renamed folder.
 const RENAMED_FILES: u64 = 16;
 /// Each transfer is also measured at this fraction of its size, to show how memory grows.
@@ -78,6 +83,9 @@ struct Cost {
     seconds: f64,
     /// Of the sender and the receiver together.
     processor_seconds: f64,
+    /// The same two figures until the receiver has also stored its copies as a holder.
+    durable_seconds: f64,
+    durable_processor_seconds: f64,
     sent_bytes: f64,
     /// The speed on the network, between the first and the last tenth of the bytes.
     bytes_per_second: f64,
@@ -94,6 +102,7 @@ fn main() {
     }
     products::run(Command::new("ip").args(["link", "set", "lo", "up"]));
     let sizes = Sizes::from_arguments();
+    println!("{}", usage::processor());
     let products = Product::installed();
     let compare = |title: String, lengths: Vec<u64>, change| {
         if lengths.iter().sum::<u64>() > 0 {
@@ -209,6 +218,9 @@ impl Tree {
         let mut pair = Pair::start(product, &home);
         let mut name = "new";
         let mut cost = self.carry(&mut pair, &tree, name, Duration::ZERO);
+        if product == Product::Meshwork {
+            self.wait_for_copies(&pair, &mut cost);
+        }
         if change == Change::Rename {
             sleep(SETTLES);
             let old = pair.sender.join(name);
@@ -224,6 +236,21 @@ impl Tree {
         fs::rename(sent, tree).unwrap();
         fs::remove_dir_all(home).unwrap();
         cost
+    }
+
+    /// Adds the time until all required copies are durable. The sender has its own before the transfer.
+    fn wait_for_copies(&self, pair: &Pair, cost: &mut Cost) {
+        let long = self.files.iter().filter(|it| it.1 > SHORT_BYTES_MAX);
+        let required = long.count();
+        let used = || usage::processor_seconds(&pair.processes());
+        let (before, begun) = (used(), Instant::now());
+
+        while pair.stored_contents() < required {
+            assert!(begun.elapsed() < WAITS_MAX, "the receiver lacks copies");
+            sleep(Duration::from_millis(50));
+        }
+        cost.durable_seconds += begun.elapsed().as_secs_f64();
+        cost.durable_processor_seconds += used() - before;
     }
 
     /// Adds short files to the synced tree one by one, and prints the cost of each.
@@ -276,9 +303,12 @@ impl Tree {
         peak_bytes = peak_bytes.max(usage::peak_bytes(&pair.processes()));
         pair.finish_change();
         sleep(linger);
+        let processor_seconds = usage::processor_seconds(&pair.processes()) - processor_before;
         Cost {
             seconds,
-            processor_seconds: usage::processor_seconds(&pair.processes()) - processor_before,
+            processor_seconds,
+            durable_seconds: seconds,
+            durable_processor_seconds: processor_seconds,
             sent_bytes: usage::sent_bytes() - sent_before,
             bytes_per_second: speed(&traffic).unwrap_or_default(),
             peak_bytes,
@@ -311,13 +341,13 @@ fn print(title: &str, products: &[Product], rounds: &[Vec<Cost>], bytes: u64) {
     let mib = |bytes: f64| bytes / MIB as f64;
     println!("{title}");
     println!(
-        "               seconds  × Meshwork     CPU s  CPU s/GiB   sent MiB  sent MiB/s  peak MiB"
+        "                           seconds  × Meshwork     CPU s  CPU s/GiB   sent MiB  sent MiB/s  peak MiB"
     );
     for (at, product) in products.iter().enumerate() {
         let processor_seconds = median(&|round| round[at].processor_seconds);
         println!(
-            "  {:<10} {:>9.2} {:>11.2} {:>9.2} {:>10.1} {:>10.2} {:>11.0} {:>9.0}",
-            format!("{product:?}"),
+            "  {:<22} {:>9.2} {:>11.2} {:>9.2} {:>10.1} {:>10.2} {:>11.0} {:>9.0}",
+            product.name(),
             median(&|round| round[at].seconds),
             median(&|round| round[at].seconds / round[0].seconds),
             processor_seconds,
@@ -325,6 +355,25 @@ fn print(title: &str, products: &[Product], rounds: &[Vec<Cost>], bytes: u64) {
             mib(median(&|round| round[at].sent_bytes)),
             mib(median(&|round| round[at].bytes_per_second)),
             mib(median(&|round| round[at].peak_bytes)),
+        );
+    }
+
+    if products[0] == Product::Meshwork {
+        println!(
+            "  all required copies are durable after {:.2} s and {:.2} CPU s",
+            median(&|round| round[0].durable_seconds),
+            median(&|round| round[0].durable_processor_seconds),
+        );
+    }
+
+    let seconds = |at: &usize| median(&|round| round[*at].seconds);
+    let rivals =
+        (0..products.len()).filter(|at| matches!(products[*at], Product::Syncthing { .. }));
+    if let Some(at) = rivals.min_by(|one, other| seconds(one).total_cmp(&seconds(other))) {
+        println!(
+            "  beside the fastest Syncthing: {:.2} times its speed, {:.2} of its processor time",
+            median(&|round| round[at].seconds / round[0].seconds),
+            median(&|round| round[0].processor_seconds / round[at].processor_seconds),
         );
     }
 }

@@ -1,7 +1,6 @@
 //! Runs a sender and a receiver of each product. They listen on 127.0.0.1, and look for no other
 //! machines.
 
-use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::MetadataExt;
@@ -9,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+use std::{env, fs};
 
 use crate::quic;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_meshwork");
 const SETTINGS: &str = "nearby = false\nport_mapping = false\nhole_punching = false\n";
 /// The addresses of the sender, the receiver and a server, and those of the two APIs of Syncthing.
 const ADDRESSES: [&str; 3] = ["127.0.0.1:9000", "127.0.0.1:9001", "127.0.0.1:9004"];
@@ -27,7 +26,10 @@ pub(crate) enum Product {
     Mirrors,
     /// The same, after their server has ended.
     Offline,
-    Syncthing,
+    Syncthing {
+        program: &'static str,
+        version: &'static str,
+    },
     Rsync,
     /// A plain stream, for single files.
     Quic,
@@ -48,17 +50,25 @@ pub(crate) struct Pair {
 impl Product {
     /// Returns Meshwork and the other products that are installed, and prints their versions.
     pub(crate) fn installed() -> Vec<Self> {
+        print_version(&meshwork_program()).unwrap();
         let mut products = vec![Self::Meshwork];
-        for (product, program) in [(Self::Syncthing, "syncthing"), (Self::Rsync, "rsync")] {
-            let Ok(version) = Command::new(program).arg("--version").output() else {
-                println!("SKIPPED: {program} is not installed");
-                continue;
-            };
-            let version = String::from_utf8_lossy(&version.stdout);
-            println!("{}", version.lines().next().unwrap_or(program));
-            products.push(product);
+
+        let syncthings = env::var("SYNCTHING").unwrap_or_else(|_| "syncthing".to_owned());
+        for program in syncthings.leak().split(':') {
+            let line = print_version(program).map(|it| &*it.leak());
+            let version = line.and_then(|it| it.split_whitespace().nth(1));
+            products.extend(version.map(|version| Self::Syncthing { program, version }));
         }
+
+        products.extend(print_version("rsync").map(|_| Self::Rsync));
         products
+    }
+
+    pub(crate) fn name(self) -> String {
+        if let Self::Syncthing { version, .. } = self {
+            return format!("Syncthing {version}");
+        }
+        format!("{self:?}")
     }
 }
 
@@ -78,7 +88,7 @@ impl Pair {
         fs::write(pair.sender.join("first"), "1").unwrap();
         match product {
             Product::Meshwork | Product::Mirrors | Product::Offline => pair.start_meshwork(),
-            Product::Syncthing => pair.start_syncthing(),
+            Product::Syncthing { program, .. } => pair.start_syncthing(program),
             Product::Rsync => pair.start_rsync(),
             Product::Quic => pair.start_quic(),
         }
@@ -103,7 +113,7 @@ impl Pair {
     pub(crate) fn announce_change(&mut self) {
         match self.product {
             Product::Meshwork | Product::Mirrors | Product::Offline => {}
-            Product::Syncthing => {
+            Product::Syncthing { .. } => {
                 let answer = ask(APIS[0], "POST /rest/db/scan?folder=bench").unwrap();
                 assert!(answer.starts_with("HTTP/1.0 200"), "{answer}");
             }
@@ -127,6 +137,14 @@ impl Pair {
         }
     }
 
+    /// Counts the complete contents in the data folder of the receiver. A content gets its final name
+    /// after its flush.
+    pub(crate) fn stored_contents(&self) -> usize {
+        let folders = (0..=u8::MAX).map(|first| self.data(1).join(format!("content/{first:02x}")));
+        let files = folders.flat_map(fs::read_dir).flatten().flatten();
+        files.filter(|it| it.path().extension().is_none()).count()
+    }
+
     /// Stops the benchmark if a process has failed.
     pub(crate) fn check(&mut self) {
         for process in self.servers.iter_mut().chain(&mut self.client) {
@@ -147,7 +165,7 @@ impl Pair {
     }
 
     fn meshwork(&self, side: usize, arguments: &[&str]) -> Command {
-        let mut command = Command::new(PROGRAM);
+        let mut command = Command::new(meshwork_program());
         command.arg("--dir").arg(self.data(side)).args(arguments);
         command
     }
@@ -188,9 +206,9 @@ impl Pair {
         });
     }
 
-    fn start_syncthing(&mut self) {
+    fn start_syncthing(&mut self, program: &str) {
         let ids = [0, 1].map(|side| {
-            let mut generate = Command::new("syncthing");
+            let mut generate = Command::new(program);
             generate.env("STNODEFAULTFOLDER", "1");
             run(generate.args(["generate", "--home"]).arg(self.data(side)));
             let config = fs::read_to_string(self.data(side).join("config.xml")).unwrap();
@@ -201,7 +219,7 @@ impl Pair {
         for (side, folder) in folders.iter().enumerate() {
             let config = syncthing_config(side, folder, &ids);
             fs::write(self.data(side).join("config.xml"), config).unwrap();
-            let mut serve = Command::new("syncthing");
+            let mut serve = Command::new(program);
             // Without `STMONITORED`, the server would be a child that outlives this process.
             serve.env("STMONITORED", "yes").env("STNOUPGRADE", "1");
             serve.args(["serve", "--no-browser", "--no-restart", "--home"]);
@@ -250,6 +268,22 @@ impl Drop for Pair {
             drop(process.wait());
         }
     }
+}
+
+fn meshwork_program() -> String {
+    env::var("MESHWORK").unwrap_or_else(|_| env!("CARGO_BIN_EXE_meshwork").to_owned())
+}
+
+/// Prints and returns the line with the version of a program, if it is installed.
+fn print_version(program: &str) -> Option<String> {
+    let Ok(ran) = Command::new(program).arg("--version").output() else {
+        println!("SKIPPED: {program} is not installed");
+        return None;
+    };
+    let output = String::from_utf8_lossy(&ran.stdout);
+    let line = output.lines().next().unwrap_or(program);
+    println!("{line}");
+    Some(line.to_owned())
 }
 
 /// Returns the defaults of Syncthing with static addresses and the usual priority, and without

@@ -2,6 +2,27 @@
 
 use std::fs;
 
+/// Describes the processor, with the instructions that the hashes and ciphers of the products use.
+pub(crate) fn processor() -> String {
+    let info = fs::read_to_string("/proc/cpuinfo").unwrap();
+    let field = |name: &str| {
+        let line = info.lines().find(|line| line.starts_with(name))?;
+        Some(line.split_once(':')?.1.trim())
+    };
+    let model = field("model name").unwrap_or(std::env::consts::ARCH);
+    let cores = std::thread::available_parallelism().unwrap();
+
+    // x86 and ARM have different names for the list and for its entries.
+    let flags = field("flags").or_else(|| field("Features"));
+    let flags = Vec::from_iter(flags.unwrap_or_default().split_whitespace());
+    let has = |names: &[&str]| match names.iter().any(|it| flags.contains(it)) {
+        true => "yes",
+        false => "no",
+    };
+    let (sha, aes) = (has(&["sha_ni", "sha2"]), has(&["aes"]));
+    format!("{model}, {cores} cores; SHA instructions: {sha}, AES instructions: {aes}")
+}
+
 /// Returns the processor time of these processes, of their ended children, and of the ended
 /// children of the benchmark.
 pub(crate) fn processor_seconds(processes: &[u32]) -> f64 {
