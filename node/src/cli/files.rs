@@ -145,7 +145,7 @@ impl FileSearch<'_> {
         let name = String::from_utf8_lossy(name);
         let message = format!("{name} is not on this node, and too few replicas can be reached");
         Err(Failure::new(Exit::Unavailable, message)
-            .hint("see which members are offline: `meshwork status`"))
+            .hint("`meshwork status` shows the offline members. After `meshwork keep`, other mirrors supply the names"))
     }
 
     /// Returns the first file under a prefix.

@@ -13,12 +13,12 @@ use meshwork_store::content::ContentId;
 use super::control;
 
 /// The beginning of the hash of a content. The file of the list is a sequence of these.
-type Fingerprint = [u8; 16];
+type HashPrefix = [u8; 16];
 
 /// The confirmed contents of one folder.
 #[derive(Debug, Default)]
 pub(super) struct ConfirmedContents {
-    fingerprints: BTreeSet<Fingerprint>,
+    prefixes: BTreeSet<HashPrefix>,
     is_changed: bool,
 }
 
@@ -38,21 +38,21 @@ impl ConfirmedContents {
         }
 
         Self {
-            fingerprints: bytes.as_chunks().0.iter().copied().collect(),
+            prefixes: bytes.as_chunks().0.iter().copied().collect(),
             is_changed: false,
         }
     }
 
     pub(super) fn contains(&self, id: ContentId) -> bool {
-        self.fingerprints.contains(&fingerprint(id))
+        self.prefixes.contains(&prefix_of(id))
     }
 
     pub(super) fn add(&mut self, id: ContentId) {
-        self.is_changed |= self.fingerprints.insert(fingerprint(id));
+        self.is_changed |= self.prefixes.insert(prefix_of(id));
     }
 
     pub(super) fn remove(&mut self, id: ContentId) {
-        self.is_changed |= self.fingerprints.remove(&fingerprint(id));
+        self.is_changed |= self.prefixes.remove(&prefix_of(id));
     }
 
     /// Drops the contents that the folder no longer has, and returns the list if it has changed.
@@ -60,13 +60,13 @@ impl ConfirmedContents {
         &mut self,
         present: impl Iterator<Item = ContentId>,
     ) -> Option<Vec<u8>> {
-        let present = present.map(fingerprint);
-        let kept = BTreeSet::from_iter(present.filter(|it| self.fingerprints.contains(it)));
-        let has_shrunk = kept.len() < self.fingerprints.len();
-        self.fingerprints = kept;
+        let present = present.map(prefix_of);
+        let kept = BTreeSet::from_iter(present.filter(|it| self.prefixes.contains(it)));
+        let has_shrunk = kept.len() < self.prefixes.len();
+        self.prefixes = kept;
 
         let is_due = std::mem::take(&mut self.is_changed) || has_shrunk;
-        is_due.then(|| self.fingerprints.iter().flatten().copied().collect())
+        is_due.then(|| self.prefixes.iter().flatten().copied().collect())
     }
 }
 
@@ -77,6 +77,6 @@ pub(super) fn write(folder: &Beneath, encoded: &[u8]) -> io::Result<()> {
         .write_all(encoded)
 }
 
-fn fingerprint(id: ContentId) -> Fingerprint {
+fn prefix_of(id: ContentId) -> HashPrefix {
     *id.root.first_chunk().expect("a hash has 32 bytes")
 }

@@ -13,7 +13,7 @@ use meshwork_base::platform::{
 use meshwork_crdt::CausalContext;
 use meshwork_folder::{
     AgreedFile, Content, DiskFile, FileFacts, FileForm, FileMode, FolderHost, FolderPath,
-    FolderRecord, NewFile, NewVersion, Removal, VersionId,
+    FolderRecord, NewFile, NewVersion, Removal, VersionId, placeholder_of, without_placeholder,
 };
 use meshwork_node::FileError;
 use meshwork_node::internals::files::{FileRule, is_of_desktop};
@@ -93,6 +93,12 @@ impl FolderHost for OpenFolder {
         let moved = staged.into_iter().map(|(mut staged, to)| {
             may_change.clone()?;
             let _turn = self.directories_turn.read();
+            if self.has_other_form(to) {
+                // The directory exists, unless a user has just moved it. It must not come back then.
+                staged.move_by(|from| self.folder.rename_new(from, to))?;
+                return Ok(to.clone());
+            }
+
             staged.private.protect_directories(&self.folder, to)?;
             if let Some(directory) = to.marked_directory() {
                 self.folder.create_parents(to)?;
@@ -489,6 +495,12 @@ impl OpenFolder {
             }
         }
         moved
+    }
+
+    /// Whether the records have the placeholder for a path, or the file of a placeholder.
+    fn has_other_form(&self, path: &FolderPath) -> bool {
+        let other = without_placeholder(path).unwrap_or_else(|| placeholder_of(path));
+        self.agreed(&other).is_some_and(|it| !it.is_leaving)
     }
 
     /// Removes a temporary file.

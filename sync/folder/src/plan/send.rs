@@ -16,8 +16,9 @@ impl<'a> Planner<'a> {
         let changed: BTreeSet<&FolderPath> = changes.iter().map(|change| &change.name).collect();
         // A deleted version of a changed file waits for the next plan.
         let gone = mem::take(&mut self.gone);
+        let gone = self.without_moved(gone);
         let gone = self
-            .without_moved(gone)
+            .without_second_forms(gone)
             .into_iter()
             .filter(|file| !changed.contains(&file.name));
         let mut gone_by_content: BTreeMap<Content, Vec<&'a AgreedFile>> = BTreeMap::new();
@@ -28,8 +29,12 @@ impl<'a> Planner<'a> {
         let mut names = BTreeSet::new();
         let (first, later): (Vec<_>, Vec<_>) =
             changes.iter().partition(|it| names.insert(&it.name));
+        let sent = BTreeSet::from_iter(first.iter().map(|it| (&it.name, it.content)));
         for change in later {
-            gone_by_content.remove(&change.content);
+            // The other form of a sent file needs no write, and thus no old name.
+            if !sent.contains(&(&change.name, change.content)) {
+                gone_by_content.remove(&change.content);
+            }
         }
         for change in first {
             let known = self.view.records.agreed.get(&self.slot(&change.file.path));
@@ -77,6 +82,22 @@ impl<'a> Planner<'a> {
             }
             !is_recorded && !adopted.contains(&(file.name.clone(), file.content))
         });
+        gone
+    }
+
+    /// Drops the records of absent placeholders whose whole files are absent, too. A file has both
+    /// forms while it is freed or fetched, and must count as one deletion or move.
+    fn without_second_forms(&mut self, mut gone: Vec<&'a AgreedFile>) -> Vec<&'a AgreedFile> {
+        let whole = gone.iter().filter(|it| it.form == FileForm::Whole);
+        let whole = BTreeSet::from_iter(whole.map(|it| (&it.name, &it.versions)));
+
+        let is_second = |it: &mut &AgreedFile| {
+            it.form == FileForm::Placeholder && whole.contains(&(&it.name, &it.versions))
+        };
+        let seconds = gone.extract_if(.., is_second);
+        self.plan
+            .steps
+            .extend(seconds.map(|it| Step::Forget(it.path.clone())));
         gone
     }
 
@@ -189,5 +210,73 @@ mod tests {
         assert_eq!(steps, [Step::Forget(placeholder.clone())]);
         let steps = plan_after(FolderRecord::Gone(placeholder));
         assert!(matches!(&steps[..], [Step::Show(file)] if file.form == FileForm::Whole));
+    }
+
+    #[test]
+    fn a_file_that_is_moved_in_both_forms_is_one_move() {
+        let path = |text: String| FolderPath::new(text.as_bytes()).unwrap();
+        let rules = FolderRules {
+            on_demand_above: Some(0),
+            ..FolderRules::default()
+        };
+        let (mut mesh, mut disk, mut records) = <(MeshTree, DiskTree, FolderRecords)>::default();
+
+        for number in 1..5 {
+            let id = VersionId {
+                writer: [1; 8],
+                number: number.into(),
+            };
+            let content = Content {
+                hash: [number; 32],
+                bytes: 1 << 20,
+            };
+            let name = path(format!("album/{number}"));
+            let version = FileVersion {
+                id,
+                content,
+                modified_ms: 0,
+                executable: false,
+            };
+            mesh.insert(name.clone(), vec![version]);
+
+            for (form, ending) in [(FileForm::Whole, ""), (FileForm::Placeholder, ".meshwork")] {
+                let old = AgreedFile {
+                    path: path(format!("album/{number}{ending}")),
+                    name: name.clone(),
+                    versions: vec![id],
+                    content,
+                    facts: FileFacts::default(),
+                    form,
+                    wish: None,
+                    is_leaving: false,
+                    is_fresh: false,
+                };
+                records.apply(FolderRecord::Agreed(old), &rules.disk);
+
+                let moved = DiskFile {
+                    path: path(format!("trip/{number}{ending}")),
+                    facts: FileFacts::default(),
+                    form,
+                    content: Some(content),
+                    is_settled: true,
+                };
+                disk.files.insert(moved.path.clone(), moved);
+            }
+        }
+
+        let view = FolderView {
+            rules: &rules,
+            mesh: &mesh,
+            is_mesh_complete: true,
+            disk: &disk,
+            records: &records,
+            writers: &BTreeMap::new(),
+            deleted_lately: 0,
+            is_deletion_confirmed: false,
+        };
+        let plan = view.plan();
+        let is_move = |it: &&Step| matches!(it, Step::Send(new) if new.instead_of.is_some());
+        assert_eq!(plan.steps.iter().filter(is_move).count(), 4, "{plan:?}");
+        assert_eq!(plan.question, None);
     }
 }
