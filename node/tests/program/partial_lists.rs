@@ -58,6 +58,7 @@ fn a_gateway_stores_nothing_about_another_customer() {
     does(&first, "put acme/price 4 --level quorum");
     assert_eq!(does(&cloud, "get acme/price"), "4");
     first.refuses(&["get", "rivalry/price"], 6, "");
+    assert!(!does(&first, "doctor").contains("refused"));
 
     first.stop();
     assert!(is_on_disk(&first, "acme-second"), "names are readable");

@@ -212,7 +212,9 @@ impl Diagnosis {
                 false => format!("{carried}: linked through another member. To let this node look for a direct way, remove `hole_punching = false` from settings.toml"),
             });
         }
-        if let Some(refused) = self.names(|member| !member.linked && member.answers()) {
+        // In a large mesh, most links rest.
+        let rests = |id: &str| status.members.iter().any(|it| it.id == id && it.rests);
+        if let Some(refused) = self.names(|it| !it.linked && it.answers() && !rests(&it.id)) {
             advice.push(format!(
                 "{refused}: answers, but the connection is refused. Often a clock is wrong: compare `date -u` on both machines. If this node was removed, `meshwork status` says so. The logs of both nodes show the reason"
             ));
