@@ -90,7 +90,11 @@ async fn identical_content_is_stored_once_and_a_deleted_name_is_gone() {
     }
     let mut files = 0;
     for folder in std::fs::read_dir(home.folder.path().join("content")).unwrap() {
-        files += std::fs::read_dir(folder.unwrap().path()).unwrap().count();
+        // The ledger writes its own files beside the folders, at any time.
+        let folder = folder.unwrap();
+        if folder.file_type().unwrap().is_dir() {
+            files += std::fs::read_dir(folder.path()).unwrap().count();
+        }
     }
     assert_eq!(files, 1);
     home.delete("/v1/files/films/a").await;
