@@ -511,6 +511,33 @@ const checks = {
     await page.locator('#work .refusal').waitFor({ state: 'hidden' });
   },
 
+  async 'the room of each member and the tier of a file are shown'(page) {
+    const status = meshOf(3)('status');
+    const [me, tower] = status.status.members;
+    const usage = { kept_bytes: 1e9, room_bytes: 4e9, cached_bytes: 0, reads: 0 };
+    const members = [
+      { id: tower.id, cold: true, usage },
+      { id: me.id, full: true, usage: { ...usage, reads: 640, warm_reads: 576 } },
+    ];
+    const value = { base64: '/213ZmlsZQ'.padEnd(80, 'A') };
+    const file = { kind: 'register', value, siblings: [value] };
+    const answers = {
+      'status': { ...status, room: { members, problems: ['no room is left on laptop'] } },
+      'keys/notes/today': { key: 'notes/today', values: [file], answered: 1 },
+      'where/notes/today': { replicas: [], content: { tier: 'cold', copies: [{ name: 'tower' }] } },
+    };
+    await openMesh(page, 3, { answers });
+    await shows(page, '#headline', 'No room is left on laptop.');
+
+    for (const summary of await page.locator('#list summary').all()) await summary.click();
+    await shows(page, `#list [data-of="${tower.id}"]`, 'cold storage');
+    await shows(page, `#list [data-of="${tower.id}"]`, '1.0 GB used, 3.0 GB free');
+    await shows(page, `#list [data-of="${me.id}"]`, '90% of 640');
+
+    await openKey(page, 'notes/today');
+    await shows(page, '#value', 'cold, on tower');
+  },
+
   async 'partitions are read by keyboard, for all members or for one'(page) {
     await openMesh(page, 7);
     await page.click('#partitions summary');

@@ -26,4 +26,5 @@ mod sessions;
 mod standing;
 mod strong;
 mod strong_watch;
+mod tiers;
 mod two_phase;

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::folder_neighbours::set_up;
+use crate::hangs;
 use crate::site::{Site, eventually};
 use crate::synced_folders::Desk;
 
@@ -91,6 +92,13 @@ fn tier(site: &Site, key: &str) -> String {
     places["content"]["tier"].as_str().unwrap_or("").to_owned()
 }
 
+fn metric(site: &Site, series: &str) -> usize {
+    let (_, all) = hangs::get(site, "/metrics");
+    let mut lines = all.as_str().unwrap().lines();
+    let value = lines.find_map(|it| it.strip_prefix(series)?.strip_prefix(' '));
+    value.expect(series).parse().unwrap()
+}
+
 fn household() -> Sites {
     let mut sites = Sites::new();
     follow(&mut sites, "Set up");
@@ -134,6 +142,14 @@ fn an_album_passes_a_small_server_and_its_cold_storage_may_sleep() {
         assert!(shown.contains(words), "{words}: {shown}");
     }
 
+    let cloud = &sites["cloud"];
+    assert!(metric(cloud, "meshwork_files_room_free_bytes") < PHOTO_BYTES);
+    assert_eq!(metric(cloud, "meshwork_files_cache_bytes"), 32 * MIB);
+    for tier in ["warm", "cold"] {
+        let series = format!("meshwork_files_reads_total{{tier=\"{tier}\"}}");
+        assert!(metric(cloud, &series) > 0, "{series}");
+    }
+
     let with_tier = |wanted| (1..=PHOTOS).find(|it| tier(&sites["cloud"], &key(*it)) == wanted);
     let (warm, cold) = (with_tier("warm").unwrap(), with_tier("cold").unwrap());
     sites.get_mut("nas").unwrap().stop();
@@ -146,6 +162,7 @@ fn an_album_passes_a_small_server_and_its_cold_storage_may_sleep() {
     assert!(message.contains("in cold storage on nas"), "{message}");
 
     put(laptop, "photos/new.jpg", &photo(100, MIB));
+    laptop.ok(&["files", "rm", &key(warm)]);
     laptop.ok(&["sync", "--wait", "1m"]);
     cloud.until_shown(&["status"], "wake nas");
     let (_, message) = laptop.fails(&["erase", &key(cold), "--yes"]);
@@ -157,6 +174,10 @@ fn an_album_passes_a_small_server_and_its_cold_storage_may_sleep() {
     sites["cloud"].until_shown(&["where", "photos/new.jpg"], "nas (cold)");
     eventually("the erasure reaches the cold storage", || {
         (held_bytes(&sites["nas"]) < before).then_some(())
+    });
+    eventually("the deletion reaches the cold storage", || {
+        let read = sites["nas"].run(&["get", &key(warm), "--level", "local"]);
+        (read.status.code() == Some(4)).then_some(())
     });
 }
 

@@ -84,6 +84,37 @@ fn the_upload_of_a_leaf_waits_for_the_upgrade_of_its_member() {
 
 #[test]
 #[ignore = "long"]
+fn cold_storage_waits_for_the_upgrade_of_all_members() {
+    let Some(earlier) = earlier() else { return };
+    let server = Machine::new(&earlier);
+    server.set_up("init --mesh home --name cloud --server");
+    server.start();
+
+    let nas = Machine::new(&present());
+    nas.set_up(&format!("join {} --name nas --cold", server.does("invite")));
+    nas.start();
+    let until_shown = |line, words| {
+        within(PATIENCE, words, || {
+            nas.tries(line).ok().filter(|it| it.contains(words))
+        })
+    };
+    until_shown("status", "upgrade cloud");
+
+    let photo = "pixel".repeat(100_000);
+    fs::write(server.path("photo"), &photo).unwrap();
+    server.does("files put photos/a photo");
+    assert!(nas.does("files get photos/a -o -") == photo);
+    assert!(!nas.does("where photos/a").contains("(cold)"));
+
+    server.stop();
+    server.install(&present());
+    server.start();
+    until_shown("where photos/a", "nas (cold)");
+    assert!(!nas.does("status").contains("upgrade cloud"));
+}
+
+#[test]
+#[ignore = "long"]
 fn the_previous_release_restores_a_new_backup_file_exactly_or_refuses_it() {
     let Some(earlier) = earlier() else { return };
     let server = Machine::new(&present());
