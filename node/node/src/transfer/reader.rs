@@ -361,8 +361,11 @@ impl ContentReader {
             let (source, target) = (Arc::clone(&source), Arc::clone(target));
             let fill = move || {
                 source.fill(&target, groups).ok().and(target.flush().ok())?;
-                // The second copy of a long file would displace all other files from the cache.
-                target.uncache(part * FLUSHED_GROUPS * GROUP_BYTES);
+
+                // Two copies of a long file would displace all other files from the cache.
+                let copied = part * FLUSHED_GROUPS * GROUP_BYTES;
+                target.uncache(copied);
+                source.content().uncache(copied);
                 Some(())
             };
             blocking(fill).await.ok()??;

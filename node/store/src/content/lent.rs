@@ -39,6 +39,10 @@ struct SplitFile {
     tree: LentTree,
 }
 
+/// The length above which a file leaves the page cache while it is received or copied. The next
+/// parts then reuse its pages, and fresh pages can cost a virtual machine more than the transfer.
+const CACHED_BYTES: u64 = 256 << 20;
+
 impl LentContent {
     /// Hashes a file of this length. An error of `go_on` ends the work.
     pub fn hash<E: From<io::Error>>(
@@ -221,12 +225,15 @@ impl ContentFile for Arc<SplitFile> {
     }
 
     fn sync(&self) -> io::Result<()> {
-        let file = self.file();
-        file.sync()?;
-        if self.bytes > super::upload::CACHED_BYTES {
-            file.uncache(self.bytes);
-        }
+        self.file().sync()?;
+        self.uncache(self.bytes);
         Ok(())
+    }
+
+    fn uncache(&self, bytes: u64) {
+        if self.bytes > CACHED_BYTES {
+            self.file().uncache(bytes);
+        }
     }
 
     fn length(&self) -> io::Result<u64> {

@@ -424,7 +424,7 @@ impl NewContent {
 
 /// The length from which an upload does not stay in the cache of the system, where it would displace
 /// all other files.
-pub(super) const CACHED_BYTES: u64 = 1 << 30;
+const CACHED_BYTES: u64 = 1 << 30;
 /// The number of bytes of a user's file that are copied in one step.
 /// File systems share only blocks of a few KiB and more.
 const SHARED_BYTES: u64 = 8 << 20;
