@@ -19,7 +19,7 @@ use super::open::{FolderPlace, OpenFolder};
 use super::problem::FolderFailure;
 use super::requests::FolderRequests;
 use super::runner::{FolderRunner, SyncOptions};
-use super::status::{FolderStatus, SyncState};
+use super::status::{FolderStatus, SyncState, agrees_with_node};
 
 /// A folder of the list, with its state.
 #[derive(Debug)]
@@ -158,13 +158,20 @@ impl ManagedFolder {
         {
             (status.state, status.problem) = (SyncState::Failed, Some(problem));
         }
-        if let Some(open) = open.filter(|_| status.state == SyncState::Synced) {
+
+        // A check of the contents waits long for a server that has died, so the status names it meanwhile.
+        let is_checking = status.state == SyncState::Working
+            && !has_requests
+            && open
+                .as_ref()
+                .is_some_and(|it| agrees_with_node(&it.state.lock()));
+        if let Some(open) = open.filter(|_| status.state == SyncState::Synced || is_checking) {
             if let Some(problem) = open.runtime.block_on(open.store_problem()) {
                 (status.state, status.problem) = (SyncState::Failed, Some(problem));
             } else if let Some(left) = open.runtime.block_on(open.open_delivery()) {
                 (status.state, status.undelivered) = (SyncState::Waiting, true);
                 (status.undelivered_bytes, status.waits_for) = (left.bytes, left.waits_for);
-            } else {
+            } else if !is_checking {
                 // Changes may have arrived during these checks.
                 status = status.with(&open);
             }

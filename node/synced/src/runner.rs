@@ -230,8 +230,8 @@ impl FolderRunner {
         }
         let mut state = self.folder.state.lock();
         (state.progress.files, state.progress.bytes) = self.queue.left();
-        state.progress.is_at_rest =
-            is_current && state.progress.files == 0 && self.checks.is_idle(&state.doubted);
+        state.progress.is_at_rest = is_current && state.progress.files == 0;
+        state.progress.is_checking = !self.checks.is_idle(&state.doubted);
         Ok(())
     }
 

@@ -109,6 +109,8 @@ pub(super) struct SyncProgress {
     pub(super) waiting: usize,
     /// Whether nothing has changed since the last plan, and all of its steps have ended.
     pub(super) is_at_rest: bool,
+    /// Whether a check of the contents runs or waits for its start.
+    pub(super) is_checking: bool,
 }
 
 /// The part of a folder that a scan looks at. `None` is the synced folder itself.

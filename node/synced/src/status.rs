@@ -234,10 +234,15 @@ fn state_of(state: &FolderState) -> SyncState {
     if !state.is_mesh_complete || state.progress.waiting > 0 || state.has_unread {
         return SyncState::Waiting;
     }
-    match state.progress.is_at_rest && !state.is_reading {
+    match agrees_with_node(state) && !state.progress.is_checking {
         true => SyncState::Synced,
         false => SyncState::Working,
     }
+}
+
+/// Whether no file is left to compare, send or fetch.
+pub(super) const fn agrees_with_node(state: &FolderState) -> bool {
+    state.progress.is_at_rest && !state.is_reading
 }
 
 /// Returns the number of bytes that have arrived of files that are being fetched.

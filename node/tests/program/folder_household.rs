@@ -80,6 +80,21 @@ fn a_wait_names_the_server_and_a_neighbour_delivers_the_lent_photo() {
 }
 
 #[test]
+fn a_wait_names_a_server_that_has_just_died() {
+    let mut server = server();
+    let [desk] = desks(&server, &[]);
+    desk.write("cat.jpg", photo(1));
+    desk.wait();
+
+    // The check of the first photo now waits for an answer of the server.
+    server.kill();
+    desk.write("dog.jpg", photo(2));
+    let wait = ["folder", "status", desk.path(), "--wait", "8s"];
+    let (_, message) = desk.site.fails(&wait);
+    assert!(message.contains("KiB to cellar"), "{message}");
+}
+
+#[test]
 fn no_wait_depends_on_a_sleeping_laptop() {
     let server = server();
     let ann = Desk::new(Site::joined("ann", &server.invite()), &[]);
