@@ -65,12 +65,14 @@ metric() { api "$1" /metrics | awk -v n="meshwork_$2" 'index($1, n) == 1 { s += 
 reaches() { (($(metric "$1" "$2") >= $3)); }
 filled() { ! reaches "$1" 'partitions{state="filling"}' 1; }
 sees() { m "$1" status --json | jq -e "[.status.members[] | select(.me or .connected)] | length >= $2"; }
-up() {
+# boot NAME [OPTION...]
+boot() {
   sed -i -e '1i nearby = false\nport_mapping = false' -e '/^\(nearby\|port_mapping\) /d' "$1/settings.toml"
-  nsenter --net="/run/netns/$1" "$MESHWORK" --dir "$PWD/$1" up --apps "${IP[$1]}:7119" --in-clear &
+  nsenter --net="/run/netns/$1" "$MESHWORK" --dir "$PWD/$1" up "${@:2}" &
   PID[$1]=$!
   soon m "$1" status
 }
+up() { boot "$1" --apps "${IP[$1]}:7119" --in-clear; }
 enrol() { m "$1" join "$(m a invite)" --name "$1" --listen "${IP[$1]}:7117" "${@:2}"; }
 
 # Founds a mesh on the host a. The host l joins as a laptop, and others as voting servers.
