@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::folder_neighbours::set_up;
-use crate::hangs;
+use crate::hangs::metric;
 use crate::site::{Site, eventually};
 use crate::synced_folders::Desk;
 
@@ -90,13 +90,6 @@ fn get(site: &Site, key: &str) -> Vec<u8> {
 fn tier(site: &Site, key: &str) -> String {
     let places = site.json(&["where", key, "--json"]);
     places["content"]["tier"].as_str().unwrap_or("").to_owned()
-}
-
-fn metric(site: &Site, series: &str) -> usize {
-    let (_, all) = hangs::get(site, "/metrics");
-    let mut lines = all.as_str().unwrap().lines();
-    let value = lines.find_map(|it| it.strip_prefix(series)?.strip_prefix(' '));
-    value.expect(series).parse().unwrap()
 }
 
 fn household() -> Sites {

@@ -26,6 +26,14 @@ pub(crate) fn get(site: &Site, path: &str) -> (u16, Json) {
     (status, serde_json::from_str(body).unwrap_or(body.into()))
 }
 
+/// Returns the value of a series in the metrics of a node.
+pub(crate) fn metric(site: &Site, series: &str) -> usize {
+    let (_, all) = get(site, "/metrics");
+    let mut lines = all.as_str().unwrap().lines();
+    let value = lines.find_map(|it| it.strip_prefix(series)?.strip_prefix(' '));
+    value.expect(series).parse().unwrap()
+}
+
 /// A file system on a loop device of its own.
 struct LoopDisk(PathBuf);
 

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 
 use serde_json::Value as Json;
 
+use crate::hangs::metric;
 use crate::site::{PATIENCE, Site, free_address, within};
 
 const GUIDE: &str = include_str!("../../../docs/regions.md");
@@ -58,20 +57,6 @@ fn until_shown(site: &Site, args: &[&str], text: &str) {
 
 fn backlog(site: &Site) -> Json {
     site.json(&["status", "--json"])["zones"]["us"].take()
-}
-
-fn metrics(site: &Site) -> String {
-    let read = |name| fs::read_to_string(site.folder().join(name)).unwrap();
-    let (address, token, mut page) = (read("door.addr"), read("door.token"), String::new());
-    let (host, token) = (address.trim().trim_start_matches("http://"), token.trim());
-    let mut stream = TcpStream::connect(host).unwrap();
-    write!(
-        stream,
-        "GET /metrics HTTP/1.0\r\nHost: {host}\r\nAuthorization: Bearer {token}\r\n\r\n"
-    )
-    .unwrap();
-    stream.read_to_string(&mut page).unwrap();
-    page
 }
 
 fn photo(number: usize) -> (String, String) {
@@ -149,7 +134,10 @@ fn write_alone(e1: &mut Site) {
         backlog(e1)["age_ms"].as_u64() > Some(1_000)
     });
     assert_eq!(backlog(e1)["predates_start"], false);
-    assert!(metrics(e1).contains("meshwork_zone_backlog_contents{to_zone=\"us\"} 1\n"));
+    assert_eq!(
+        metric(e1, "meshwork_zone_backlog_contents{to_zone=\"us\"}"),
+        1
+    );
     e1.kill();
     e1.up();
     assert_eq!(backlog(e1)["predates_start"], true);
