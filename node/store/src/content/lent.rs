@@ -301,4 +301,43 @@ mod tests {
             .fill(&store.find_or_create(id).unwrap(), 0..1)
             .unwrap_err();
     }
+
+    /// Writes and flushes 1 MiB, and returns whether reading it again needs the disk.
+    fn leaves_the_cache(file: &dyn ContentFile, after_flush: impl FnOnce()) -> bool {
+        let read_from_disk = || {
+            let counts = fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
+            let count = counts
+                .lines()
+                .find_map(|it| it.strip_prefix("read_bytes: "));
+            count.map_or(0, |it| it.parse::<usize>().unwrap())
+        };
+
+        let mut bytes = vec![7; 1 << 20];
+        file.write_at(&bytes, 0).unwrap();
+        file.sync().unwrap();
+        after_flush();
+
+        let before = read_from_disk();
+        file.read_at(&mut bytes, 0).unwrap();
+        read_from_disk() - before > bytes.len() / 2
+    }
+
+    #[test]
+    fn only_a_long_received_file_leaves_the_page_cache() {
+        let plain = tempfile::tempfile().unwrap();
+        if !leaves_the_cache(&plain, || plain.uncache(1 << 20)) {
+            return println!("SKIPPED: the test needs Linux, and a temporary folder on a disk");
+        }
+
+        let received = |bytes| {
+            Arc::new(SplitFile {
+                file: RwLock::new(tempfile::tempfile().unwrap()),
+                bytes,
+                tree: LentTree(Arc::default()),
+            })
+        };
+
+        assert!(leaves_the_cache(&received(CACHED_BYTES + 1), || ()));
+        assert!(!leaves_the_cache(&received(CACHED_BYTES), || ()));
+    }
 }

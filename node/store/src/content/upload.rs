@@ -368,7 +368,7 @@ impl NewContent {
             return Ok(());
         }
         self.data.raw.sync()?;
-        if self.bytes > CACHED_BYTES {
+        if self.bytes > CACHED_UPLOAD_BYTES {
             self.data.raw.uncache(self.bytes);
         }
         let stored = self.groups() - self.fresh.len() as u64 / HASH_BYTES;
@@ -422,9 +422,9 @@ impl NewContent {
     }
 }
 
-/// The length from which an upload does not stay in the cache of the system, where it would displace
-/// all other files.
-const CACHED_BYTES: u64 = 1 << 30;
+/// The length above which an upload leaves the page cache, where it would displace all other files.
+/// It is higher than the limit for received files, because the node reads an upload again to send it.
+const CACHED_UPLOAD_BYTES: u64 = 1 << 30;
 /// The number of bytes of a user's file that are copied in one step.
 /// File systems share only blocks of a few KiB and more.
 const SHARED_BYTES: u64 = 8 << 20;
