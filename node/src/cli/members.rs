@@ -329,16 +329,34 @@ fn limit(folder: &Path, args: &LimitArgs) -> Result<(), Failure> {
 }
 
 /// Joins the grants of a member. A partial list is a limit, so it stands apart from the rights.
+/// So do the grants that a gateway gets for the records of its leaves, which would fill several lines.
 pub(super) fn rights_in_words(may: &[String]) -> String {
     let partial = Grant::PARTIAL_LIST.to_string();
-    let rights = may.iter().filter(|it| **it != partial);
-    let rights = Vec::from_iter(rights.map(String::as_str)).join(", ");
+    let is_gateway = may.iter().any(|it| it.starts_with(SITE_GRANT));
+    let is_for_leaves = |grant: &str| {
+        is_gateway && (grant.starts_with(SITE_GRANT) || GATEWAY_GRANTS.contains(&grant))
+    };
 
-    match may.contains(&partial) {
-        true => format!("{rights} (partial list)"),
-        false => rights,
+    let grants = may.iter().map(String::as_str);
+    let rights =
+        Vec::from_iter(grants.filter(|it| *it != partial && !is_for_leaves(it))).join(", ");
+
+    match (is_gateway, may.contains(&partial)) {
+        (true, true) => format!("{rights} (gateway, partial list)"),
+        (true, false) => format!("{rights} (gateway)"),
+        (false, true) => format!("{rights} (partial list)"),
+        (false, false) => rights,
     }
 }
+
+/// The beginning of the grant that a gateway has for each of its tickets.
+const SITE_GRANT: &str = "write meshwork.fleet/site/";
+/// The grants that all gateways have.
+const GATEWAY_GRANTS: [&str; 3] = [
+    "read meshwork.fleet/revoked/",
+    "read meshwork.fleet/roster/",
+    "write meshwork.fleet/settled/",
+];
 
 /// A limited member has no vote. Scripts are only warned, because the command has never asked them.
 fn confirm_loss_of_vote(door: &NodeClient, args: &LimitArgs) -> Result<(), Failure> {
