@@ -405,11 +405,6 @@ fn a_gateway_serves_its_site_without_the_uplink() {
         &hub,
         &limits.replace("invite", "members limit shop --read other/"),
     );
-    let members = does(&hub, "members");
-    assert!(
-        members.contains("(gateway)") && !members.contains("meshwork.fleet"),
-        "{members}"
-    );
     let (one, _folder) = device(Leaf::options().address(&address), &ticket);
     eventually("the gateway serves", || one.sync(PATIENCE).ok());
     assert_eq!(one.get::<u32>("config/price").unwrap(), Some(3));

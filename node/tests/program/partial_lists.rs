@@ -140,6 +140,7 @@ fn a_gateway_with_a_partial_list_serves_its_leaves_without_the_uplink() {
     });
 
     let ticket = does(&cloud, "invite --leaf --uses 9 --write shop/ --via shop");
+    cloud.shows(&["members"], "write shop/ (gateway, partial list)");
     let status = shop.json(&["status", "--json"]);
     let at_shop = || Leaf::options().address(status["listen"][0].as_str().unwrap());
     let [(one, _first), (other, _second)] = [(); 2].map(|()| device(at_shop(), &ticket));
