@@ -42,6 +42,7 @@ pub(super) struct PartialFile {
 pub(super) const PARTIAL: &str = "part-";
 /// The free space that a partial file leaves to the data folder, which may share the disk.
 const RESERVE_BYTES: u64 = 128 << 20;
+const TOO_LARGE: &str = "the disk of the folder has too little free space for this file";
 
 impl LendableFiles {
     pub(super) fn add(&self, slot: &FolderPath, file: &AgreedFile) {
@@ -96,17 +97,21 @@ impl OpenFolder {
     }
 
     /// Opens the partial file of a content, or returns `None` if it has to pass through the store.
+    ///
+    /// Fails if the file cannot fit. Each attempt would otherwise download and discard as many bytes
+    /// as the disk has free, and leave none for other programs meanwhile.
     pub(super) async fn open_partial(
         &self,
         content: &Content,
     ) -> Result<Option<PartialFile>, SyncFailure> {
-        if !is_lendable(content) {
+        if is_short(content.bytes) {
             return Ok(None);
         }
         let (contents, id) = (self.contents()?, id_of(content));
         let (arrival, place) = (contents.loans().begin_arrival(id).await, place_of(id));
         let earlier = self.folder.open_to_write(&place).ok();
         let stored = contents.store().find(id)?;
+        let stored_bytes = stored.as_ref().map_or(0, |it| it.present_bytes());
         // Another user of the stored content is about to fetch it.
         let is_stored = stored.is_some_and(|it| {
             it.has_all()
@@ -116,11 +121,12 @@ impl OpenFolder {
             .as_ref()
             .and_then(|it| it.metadata().ok())
             .map_or(0, |it| allocated(&it));
-        let is_full = self
-            .folder
-            .space()
-            .is_ok_and(|(free, _)| free.saturating_add(here) < id.bytes + RESERVE_BYTES);
-        if !is_stored && !is_full {
+        // Some network mounts report a size of 0.
+        let space = self.folder.space().ok().filter(|(_, size)| *size > 0);
+        let room = space.map_or(u64::MAX, |(free, _)| free.saturating_add(here));
+
+        let is_full = room < id.bytes.saturating_add(RESERVE_BYTES);
+        if is_lendable(content) && !is_stored && !is_full {
             let file = earlier.map_or_else(|| self.create_hidden(&place), Ok)?;
             match LentContent::receive(contents.store(), id, file, || self.go_on()) {
                 // The file system may refuse the additional length of the tree.
@@ -137,7 +143,12 @@ impl OpenFolder {
             }
         }
         drop(self.folder.remove_file(&place));
-        Ok(None)
+
+        // The file may share its blocks with the stored bytes.
+        match room.saturating_add(stored_bytes) < id.bytes {
+            true => Err(SyncFailure::Io(TOO_LARGE.into())),
+            false => Ok(None),
+        }
     }
 
     /// Ends the download of a version that was renamed, replaced or deleted. The received groups go

@@ -82,6 +82,14 @@ fn a_download_into_a_folder_outlasts_a_full_disk() {
     }
 }
 
+#[test]
+#[ignore = "long"]
+fn a_folder_downloads_no_file_that_cannot_fit() {
+    if !run_on_small_disk("child_gets_a_file_that_cannot_fit", 32) {
+        eprintln!("{SKIPPED}");
+    }
+}
+
 /// Runs a test of this module with all temporary folders on a disk of this size. Returns `false`
 /// if the disk cannot be created.
 fn run_on_small_disk(child: &str, mib: u32) -> bool {
@@ -384,22 +392,40 @@ fn child_fills_the_disk_with_strong_keys() {
     });
 }
 
-/// Not a test by itself: it needs the small disk.
-#[test]
-fn child_fills_the_disk_of_a_folder() {
-    let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else {
-        return;
-    };
+/// Returns two synced folders. Only that of Bob is on the small disk, and it fetches at this rate.
+fn desks_with_a_small_folder(kib_per_second: u32) -> Option<[Desk; 2]> {
+    let folder = std::env::var_os(FOLDER).map(PathBuf::from)?;
     let log = PathBuf::from(std::env::var(LOG).unwrap());
     tempfile::env::override_temp_dir(log.parent().unwrap()).unwrap();
+
     let ann = Desk::new(Site::founded("ann"), &[]);
     let mut bob = Desk {
         site: Site::joined("bob", &ann.site.invite()),
         album: folder.join("Album"),
     };
-    bob.restart_with("room = \"0\"\nfiles_fetch_kib_per_second = 1000");
+    bob.restart_with(&format!(
+        "room = \"0\"\nfiles_fetch_kib_per_second = {kib_per_second}"
+    ));
     bob.site
         .ok(&["folder", "sync", bob.path(), "photos/album", "--wait", "1m"]);
+
+    Some([ann, bob])
+}
+
+fn until_space_is_missing(desk: &Desk) {
+    eventually("the status names the cause", || {
+        let status = desk.site.run(&["folder", "status", desk.path()]).stdout;
+        let status = String::from_utf8_lossy(&status);
+        (status.contains("No space") || status.contains("free space")).then_some(())
+    });
+}
+
+/// Not a test by itself: it needs the small disk.
+#[test]
+fn child_fills_the_disk_of_a_folder() {
+    let Some([ann, bob]) = desks_with_a_small_folder(1_000) else {
+        return;
+    };
     ann.write("film", b"seventeen letters".repeat(400_000));
     eventually("the download begins", || {
         bob.sh("ls .meshwork/new || true")
@@ -407,14 +433,30 @@ fn child_fills_the_disk_of_a_folder() {
             .then_some(())
     });
     bob.sh("cat /dev/zero >../ballast || true");
-    eventually("the status names the cause", || {
-        let status = bob.site.run(&["folder", "status", bob.path()]).stdout;
-        String::from_utf8_lossy(&status)
-            .contains("No space")
-            .then_some(())
-    });
+    until_space_is_missing(&bob);
     assert!(bob.tree().is_empty());
     bob.sh("rm ../ballast");
     bob.until_only("the download ends", "film");
     assert!(bob.tree() == ann.tree());
+}
+
+/// Not a test by itself: it needs the small disk.
+#[test]
+fn child_gets_a_file_that_cannot_fit() {
+    // At this rate, a download would need more than ten minutes to fill the disk.
+    let Some([ann, mut bob]) = desks_with_a_small_folder(16) else {
+        return;
+    };
+    std::fs::write(bob.album.with_file_name("ballast"), vec![1; 20 << 20]).unwrap();
+
+    ann.write("film", b"seventeen letters".repeat(1_000_000));
+    until_space_is_missing(&bob);
+    ann.write("note", "fits");
+    bob.until_only("a smaller file arrives", "note");
+
+    bob.sh("rm ../ballast");
+    bob.restart_with("room = \"0\"");
+    eventually("the film arrives", || {
+        (bob.tree() == ann.tree()).then_some(())
+    });
 }
