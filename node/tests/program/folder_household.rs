@@ -280,3 +280,32 @@ fn a_new_date_arrives_and_yields_to_an_edit() {
     until_equal("the edit arrives alone", &desks, &["note", "photo"]);
     assert_eq!(text(ann, "note"), "edited");
 }
+
+#[test]
+fn a_concurrent_copy_does_not_change_the_date_of_its_original() {
+    let mut desks = Desk::two();
+    let dates = ["200109090146.40", "201707140240.00"];
+    for desk in &mut desks {
+        desk.site.stop();
+    }
+
+    for (desk, date) in desks.iter_mut().zip(dates) {
+        desk.write("photo", photo(1));
+        desk.sh(&format!("TZ=UTC touch -t {date} photo"));
+        desk.site.up();
+        eventually("the node has a version of its own", || {
+            let keys = desk.site.run(&["ls", "photos/", "--level", "local"]).stdout;
+            String::from_utf8_lossy(&keys)
+                .contains("album/photo")
+                .then_some(())
+        });
+        desk.site.stop();
+    }
+    for desk in &mut desks {
+        desk.site.up();
+    }
+    desks.iter().chain(&desks).for_each(Desk::wait);
+
+    let date = |desk: &Desk| fs::metadata(desk.album.join("photo")).unwrap().mtime();
+    assert_eq!(desks.each_ref().map(date), [1_000_000_000, 1_500_000_000]);
+}

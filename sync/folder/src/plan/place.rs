@@ -306,9 +306,14 @@ impl<'a> Planner<'a> {
                 continue;
             }
 
-            // Only a new version brings a date, because a disk may round the one that it is given.
+            // Only a version that replaces those of the file brings a date. A disk may round the one
+            // that it is given, and a concurrent version may be a copy that has lost its date.
             let modified_ms = wanted.version.modified_ms;
-            let has_other_date = file.versions != wanted.version.ids
+            let has_other_date = !wanted
+                .version
+                .ids
+                .iter()
+                .any(|it| file.versions.contains(it))
                 && is_whole(file)
                 && file.content != Content::DIRECTORY
                 && file.facts.modified_ns.div_euclid(1_000_000) != modified_ms;

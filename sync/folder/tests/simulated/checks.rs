@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use meshwork_folder::{Content, FileForm, FolderPath, MeshTree, Step, placeholder_of};
+use meshwork_folder::{Content, FileForm, FolderPath, FolderView, MeshTree, Step, placeholder_of};
 
 use crate::disk::number_of;
 use crate::world::{Machine, World};
@@ -20,6 +20,22 @@ pub(crate) fn check_independent(steps: &[Step]) {
         for place in BTreeSet::from_iter(step.places()) {
             assert!(used.insert(place), "two steps change {place}: {steps:?}");
         }
+    }
+}
+
+/// A file keeps its date until its version is replaced. A concurrent copy with another date would
+/// otherwise overwrite the date of an original.
+pub(crate) fn check_dates_kept(steps: &[Step], view: &FolderView<'_>) {
+    for step in steps {
+        let Step::SetMode(new) = step else { continue };
+        let mut records = view.records.agreed.values();
+        let known = records.find(|it| it.path == new.path).unwrap();
+
+        let mut versions = view.mesh[&new.name].iter();
+        let is_replaced = !versions.any(|it| known.versions.contains(&it.id));
+        let keeps_date = known.facts.modified_ns == new.facts.modified_ns;
+
+        assert!(keeps_date || is_replaced, "{} loses its date", new.path);
     }
 }
 

@@ -185,6 +185,7 @@ fn plan(world: &RefCell<World>, on: usize) -> Option<Vec<Step>> {
         "a changed path is missed"
     );
     checks::check_independent(&plan.steps);
+    checks::check_dates_kept(&plan.steps, &view);
     let is_transfer = |it: &Step| matches!(it, Step::Read(_) | Step::Send(_) | Step::Show(_));
     let others = plan.steps.iter().filter(|it| !is_transfer(it));
     let (without_room, _) = view.plan_changes(&mut all.clone(), &machine.past, &|_| false);
