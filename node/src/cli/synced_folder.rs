@@ -512,12 +512,24 @@ fn wait_for(door: &NodeClient, path: &str, wait: Duration) -> Result<(), Failure
         if is_over || Instant::now() >= until {
             let details = folder.problem.clone();
             let message = details.unwrap_or_else(|| summary(folder));
-            return Err(Failure::new(Exit::Unavailable, message)
-                .hint("the sync continues in the background: see `meshwork folder status`"));
+            return Err(Failure::new(Exit::Unavailable, message).hint(advice_after_wait(folder)));
         }
         line.set_message(summary(folder));
         progress::set_left(&line, folder.left_bytes + folder.undelivered_bytes);
         sleep(LOOK_EVERY);
+    }
+}
+
+/// Returns the next step after a failed wait. Members publish only whether they are full, so a
+/// server with too little room for one large file looks like a slow one.
+fn advice_after_wait(folder: &FolderStatus) -> &'static str {
+    let is_connected = |name: &String| !name.ends_with("(offline)");
+
+    match folder.undelivered_bytes > 0 && folder.waits_for.iter().any(is_connected) {
+        true => {
+            "the sync continues in the background. If it makes no progress, check the free room of the server in `meshwork status`. Raise its `room`, or free the room of a deleted file with `meshwork history NAME --purge`"
+        }
+        false => "the sync continues in the background: see `meshwork folder status`",
     }
 }
 
