@@ -13,18 +13,19 @@ use crate::{at, secs, start_all};
 
 /// The seeds that find each bug, if the first seed does not. Other seeds may do so after a change
 /// of the code. The test then looks for them, and names them.
-const FOUND_BY: [(Bug, u64); 33] = [
+const FOUND_BY: [(Bug, u64); 34] = [
     (Bug::AckBeforeDurable, 2),
     (Bug::ReadBeforeDurable, 2),
     (Bug::FullDiskForgets, 2),
-    (Bug::RefusedWriteKept, 10),
+    (Bug::RefusedWriteKept, 2),
     (Bug::OutboxDroppedOnReconnect, 3),
     (Bug::OutboxNotRetargeted, 23),
     (Bug::AheadRefused, 3),
     (Bug::NewWordsToAll, 29),
     (Bug::AckCountedTwice, 28),
     (Bug::StandInVotes, 176),
-    (Bug::LateAnswerTaken, 40),
+    (Bug::LateAnswerTaken, 28),
+    (Bug::AwayForgotten, 3),
     (Bug::ReplicaIdReused, 3),
     (Bug::LostJournalUnnoticed, 26),
     (Bug::TombstoneForgottenByClock, 2),
