@@ -108,6 +108,11 @@ impl ContentLoans {
         open.filter(|it| it.content().has_all())
     }
 
+    /// Opens a file that seems to have a content. This blocks.
+    pub(super) fn open_file(&self, id: ContentId) -> Option<File> {
+        self.lenders().iter().find_map(|it| it.open(id))
+    }
+
     /// Opens a content in a folder, and hashes its file unless the tree is cached.
     pub async fn lend(self: &Arc<Self>, id: ContentId) -> Option<Arc<LentContent>> {
         if let Some(open) = self.opened(id) {
@@ -115,7 +120,7 @@ impl ContentLoans {
         }
         let loans = self.has(id).then(|| Arc::clone(self))?;
         let open = move || {
-            let file = loans.lenders().iter().find_map(|it| it.open(id))?;
+            let file = loans.open_file(id)?;
             let tree = loans.state.lock().trees.get(&id).map(|it| it.0.clone());
             let lent = Arc::new(match tree {
                 Some(tree) => LentContent::with_tree(&loans.store, id, file, tree),
@@ -240,9 +245,7 @@ impl ContentLoans {
             stored
                 .is_none_or(|it| it.present().is_empty())
                 .then_some(())?;
-            loans
-                .copy(&loans.lenders().iter().find_map(|it| it.open(id))?, id)
-                .ok()
+            loans.copy(&loans.open_file(id)?, id).ok()
         };
         blocking(copy).await.ok()?
     }

@@ -1,6 +1,7 @@
 //! Serves contents to other members.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use meshwork_net::{ContentSender, ContentStream};
 use meshwork_store::content::{
     ContentId, ContentStore, GroupRanges, PageId, ReadContent, StoredContent,
 };
+use meshwork_store::internals::{CACHED_BYTES, read_original};
 use meshwork_sync::Key;
 use tokio::sync::{Semaphore, broadcast, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
@@ -34,6 +36,8 @@ pub(super) struct ContentServer {
     listings: Arc<Semaphore>,
     /// The last content that the stream has asked for, so that its file stays open.
     last: Option<Arc<StoredContent>>,
+    /// A file in a synced folder with the same content.
+    original: Option<Arc<File>>,
     /// The file that the stream has named.
     file: Option<Key>,
     /// The last content that the member was allowed to fetch, and the time of this check.
@@ -87,6 +91,7 @@ impl ContentServer {
             reads: Arc::new(Semaphore::new(READS_MAX)),
             listings: Arc::new(Semaphore::new(READS_MAX)),
             last: None,
+            original: None,
             file: None,
             permit: None,
             turns: Arc::default(),
@@ -317,10 +322,12 @@ impl ContentServer {
             // The receiver verifies the bytes, too. But only this check makes a holder notice that
             // its copy is damaged, so that it stops counting as a copy and is repaired.
             let bytes = id.shape().bytes_of(&piece);
+            let original = self.original_of(&content).await;
             // The reading thread encodes the piece, which is still in the cache of its processor.
             let read = move || {
-                content
-                    .read(piece)
+                original
+                    .and_then(|file| read_original(&content, &file, piece.clone()))
+                    .map_or_else(|| content.read(piece), Ok)
                     .map(|it| ContentAnswer::Groups(it.into()).encode())
             };
             let answer = match self.read(read).await? {
@@ -360,6 +367,7 @@ impl ContentServer {
         }
         if self.last.as_ref().is_none_or(|last| last.id() != id) {
             let store = Arc::clone(self.store());
+            self.original = None;
             self.last = self.read(move || store.find(id)).await??;
             // Each failed fetch of this node leaves a partial content, which may be empty.
             if !self.last.as_ref().is_some_and(|it| it.has_all()) {
@@ -373,6 +381,19 @@ impl ContentServer {
             return Ok(None);
         }
         Ok(self.permit(id, from).await.and(self.last.clone()))
+    }
+
+    /// Opens the file of a long content in a synced folder. The stored copy has left the page cache,
+    /// so reading it would need the disk, and as many fresh pages.
+    async fn original_of(&mut self, content: &StoredContent) -> Option<Arc<File>> {
+        let (id, loans) = (content.id(), Arc::clone(&self.served.loans));
+        let is_uncached = id.bytes > CACHED_BYTES && content.is_whole();
+
+        if self.original.is_none() && is_uncached && loans.has(id) {
+            let opened = self.read(move || loans.open_file(id)).await;
+            self.original = opened.ok()?.map(Arc::new);
+        }
+        self.original.clone()
     }
 
     async fn find_lent(&mut self, id: ContentId, from: NodeId) -> Option<Arc<StoredContent>> {

@@ -41,7 +41,7 @@ struct SplitFile {
 
 /// The length above which a file leaves the page cache while it is received or copied. The next
 /// parts then reuse its pages, and fresh pages can cost a virtual machine more than the transfer.
-const CACHED_BYTES: u64 = 256 << 20;
+pub const CACHED_BYTES: u64 = 256 << 20;
 
 impl LentContent {
     /// Hashes a file of this length. An error of `go_on` ends the work.
@@ -249,6 +249,18 @@ impl ContentFile for Arc<SplitFile> {
     }
 }
 
+/// Reads groups of a stored content from the file that it was copied from, and verifies them.
+/// Returns `None` if that file has changed, which is no damage of the content.
+pub fn read_original(content: &StoredContent, file: &File, groups: Range<u64>) -> Option<Vec<u8>> {
+    let mut bytes = vec![0; in_memory(content.shape().bytes_of(&groups)).ok()?];
+    file.read_at(&mut bytes, groups.start * GROUP_BYTES).ok()?;
+
+    content
+        .wrong_groups(groups.start, &bytes)
+        .is_empty()
+        .then_some(bytes)
+}
+
 /// Divides groups into the runs that are hashed together. No run spans two pages.
 fn runs(Range { start, end }: Range<u64>) -> impl Iterator<Item = Range<u64>> {
     let runs = start / HASHED_GROUPS..end.div_ceil(HASHED_GROUPS);
@@ -302,8 +314,33 @@ mod tests {
             .unwrap_err();
     }
 
-    /// Writes and flushes 1 MiB, and returns whether reading it again needs the disk.
-    fn leaves_the_cache(file: &dyn ContentFile, after_flush: impl FnOnce()) -> bool {
+    #[test]
+    fn an_edited_original_is_not_read_and_does_not_damage_its_copy() {
+        let root = tempfile::tempdir().unwrap();
+        let store = Arc::new(ContentStore::new(root.path()));
+        let (file, bytes) = (
+            tempfile::tempfile().unwrap(),
+            b"seventeen letters".repeat(5_000),
+        );
+        file.write_at(&bytes, 0).unwrap();
+
+        let mut new = store.receive(None).unwrap();
+        new.write(&bytes).unwrap();
+        let id = new.finish().unwrap().id();
+        let (content, all) = (store.find(id).unwrap().unwrap(), 0..id.shape().groups());
+        assert!(read_original(&content, &file, all.clone()).unwrap() == bytes);
+
+        file.write_at(b"edited", GROUP_BYTES).unwrap();
+        assert!(read_original(&content, &file, 0..1).is_some());
+        assert!(read_original(&content, &file, 0..2).is_none());
+
+        file.set_len(10).unwrap();
+        assert!(read_original(&content, &file, 0..1).is_none());
+        assert!(content.read(all).unwrap() == bytes);
+    }
+
+    /// Returns whether some work reads most of 1 MiB from the disk.
+    fn needs_the_disk(work: impl FnOnce()) -> bool {
         let read_from_disk = || {
             let counts = fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
             let count = counts
@@ -312,23 +349,32 @@ mod tests {
             count.map_or(0, |it| it.parse::<usize>().unwrap())
         };
 
+        let before = read_from_disk();
+        work();
+        read_from_disk() - before > 1 << 19
+    }
+
+    /// Writes and flushes 1 MiB, and returns whether reading it again needs the disk.
+    fn leaves_the_cache(file: &dyn ContentFile, after_flush: impl FnOnce()) -> bool {
         let mut bytes = vec![7; 1 << 20];
         file.write_at(&bytes, 0).unwrap();
         file.sync().unwrap();
         after_flush();
 
-        let before = read_from_disk();
-        file.read_at(&mut bytes, 0).unwrap();
-        read_from_disk() - before > bytes.len() / 2
+        needs_the_disk(|| file.read_at(&mut bytes, 0).unwrap())
+    }
+
+    fn can_see_the_cache() -> bool {
+        let plain = tempfile::tempfile().unwrap();
+        let is_evicted = leaves_the_cache(&plain, || plain.uncache(1 << 20));
+        if !is_evicted {
+            println!("SKIPPED: the test needs Linux, and a temporary folder on a disk");
+        }
+        is_evicted
     }
 
     #[test]
     fn only_a_long_received_file_leaves_the_page_cache() {
-        let plain = tempfile::tempfile().unwrap();
-        if !leaves_the_cache(&plain, || plain.uncache(1 << 20)) {
-            return println!("SKIPPED: the test needs Linux, and a temporary folder on a disk");
-        }
-
         let received = |bytes| {
             Arc::new(SplitFile {
                 file: RwLock::new(tempfile::tempfile().unwrap()),
@@ -337,7 +383,28 @@ mod tests {
             })
         };
 
-        assert!(leaves_the_cache(&received(CACHED_BYTES + 1), || ()));
-        assert!(!leaves_the_cache(&received(CACHED_BYTES), || ()));
+        if can_see_the_cache() {
+            assert!(leaves_the_cache(&received(CACHED_BYTES + 1), || ()));
+            assert!(!leaves_the_cache(&received(CACHED_BYTES), || ()));
+        }
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn the_copy_of_a_long_file_leaves_the_page_cache() {
+        if !can_see_the_cache() {
+            return;
+        }
+        let root = tempfile::tempdir().unwrap();
+        let store = Arc::new(ContentStore::new(root.path()));
+        let file = tempfile::tempfile().unwrap();
+        file.write_at(&vec![7; 1 << 20], 0).unwrap();
+        file.set_len(CACHED_BYTES + 1).unwrap();
+
+        let mut new = store.receive(None).unwrap();
+        assert!(new.copy_all(&file, |_| true).unwrap());
+        let content = store.find(new.finish().unwrap().id()).unwrap().unwrap();
+
+        assert!(needs_the_disk(|| drop(content.read(0..64).unwrap())));
     }
 }

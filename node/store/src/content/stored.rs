@@ -408,7 +408,7 @@ impl StoredContent {
     }
 
     /// Returns those of some groups whose bytes are wrong, or whose hash is unknown.
-    fn wrong_groups(&self, first: u64, bytes: &[u8]) -> Vec<u64> {
+    pub(super) fn wrong_groups(&self, first: u64, bytes: &[u8]) -> Vec<u64> {
         let group_bytes = usize::try_from(GROUP_BYTES).unwrap_or(usize::MAX);
         let mut page: Option<(PageId, Arc<HashPage>)> = None;
         let mut wrong = Vec::new();

@@ -12,6 +12,7 @@ use meshwork_base::internals::SharedFlush;
 
 use super::disk::{ContentDisk, move_together};
 use super::id::{CONTENT_BYTES_MAX, ContentId};
+use super::lent::CACHED_BYTES;
 use super::pieces::{Piece, PieceFile, in_memory};
 use super::store::unfinished::RunningUpload;
 use super::store::{ContentStore, PinnedContent, StoreContent};
@@ -31,6 +32,8 @@ pub struct NewContent {
     /// An upload without a name gets this file with its first flush.
     hashes: Option<PieceFile>,
     shared_flush: Option<Arc<SharedFlush>>,
+    /// The length above which flushed bytes leave the page cache.
+    cached_bytes: u64,
     tree: TreeBuilder,
     bytes: u64,
     /// The bytes of the last group, which is not complete.
@@ -120,6 +123,7 @@ impl NewContent {
         let mut new = Self {
             hashes: hashes.map(|it| store.pieces(it)),
             shared_flush: None,
+            cached_bytes: CACHED_UPLOAD_BYTES,
             data: store.pieces(files.disk.create(&files.data)?),
             store,
             tree: TreeBuilder::default(),
@@ -168,13 +172,18 @@ impl NewContent {
     /// cannot be finished then, and the result is `false`.
     ///
     /// A second thread copies a long file while this thread hashes and flushes. Concurrent copies of
-    /// short files share their flushes.
+    /// short files share their flushes. The copy of a long file does not stay in the page cache,
+    /// because the node can send the original.
     pub fn copy_all(
         &mut self,
         file: &File,
         goes_on: impl Fn(u64) -> bool,
     ) -> Result<bool, StoreContent> {
         self.shared_flush = self.store.shared_flush().filter(|_| self.bytes == 0);
+        if file.metadata()?.len() > CACHED_BYTES {
+            self.cached_bytes = 0;
+        }
+
         while self.data.cipher.is_some() || self.bytes < SHARED_BYTES {
             if self.copy_from(file)? == 0 {
                 return Ok(true);
@@ -368,7 +377,7 @@ impl NewContent {
             return Ok(());
         }
         self.data.raw.sync()?;
-        if self.bytes > CACHED_UPLOAD_BYTES {
+        if self.bytes > self.cached_bytes {
             self.data.raw.uncache(self.bytes);
         }
         let stored = self.groups() - self.fresh.len() as u64 / HASH_BYTES;
@@ -423,7 +432,7 @@ impl NewContent {
 }
 
 /// The length above which an upload leaves the page cache, where it would displace all other files.
-/// It is higher than the limit for received files, because the node reads an upload again to send it.
+/// It is higher than the limit for files in folders, because the node reads an upload again to send it.
 const CACHED_UPLOAD_BYTES: u64 = 1 << 30;
 /// The number of bytes of a user's file that are copied in one step.
 /// File systems share only blocks of a few KiB and more.
