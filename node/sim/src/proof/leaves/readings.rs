@@ -19,7 +19,7 @@ pub(super) type AppendedReadings = RefCell<Vec<AppendedReading>>;
 
 #[derive(Clone, Copy)]
 pub(super) struct AppendedReading {
-    /// The previous reading of its store, unless the store was restored or cloned since.
+    /// The previous reading of its store, unless the store was restored or cloned between the two.
     follows: Option<usize>,
     /// Whether its store was rolled back while it was waiting.
     may_be_lost: bool,

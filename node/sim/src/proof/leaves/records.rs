@@ -3,8 +3,10 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
+use meshwork_base::locked::Locked;
 use meshwork_crdt::{Draft, Object, Op, RecordUpdate};
 use meshwork_leaf_core::wrap_update;
 use meshwork_node::Options;
@@ -128,10 +130,13 @@ impl LeafBook {
                 continue;
             };
             let (number, write) = self.plan_write(&mut rng);
-            // A write without an answer may have taken effect, too.
-            let (key, (report, seen)) = (key(write.record), std::sync::mpsc::sync_channel(8));
+            let key = key(write.record);
+            // A write without an answer may have taken effect, too. The change runs once for each
+            // attempt, and the last of any number of them counts.
+            let seen = Arc::new(Locked::new(BTreeSet::new()));
+            let report = Arc::clone(&seen);
             let change = move |draft: &mut Draft<'_>| {
-                drop(report.try_send(write.seen_in(draft.object())));
+                *report.lock() = write.seen_in(draft.object());
                 match &write.whole {
                     Some(operation) => drop(draft.apply(operation)?),
                     None => draft.update_record(&write.update)?,
@@ -147,7 +152,7 @@ impl LeafBook {
                 .change(&key, change, Options::level(Level::Quorum))
                 .await;
             self.note(number, |it| {
-                it.replaces = seen.try_iter().last().unwrap_or_default();
+                it.replaces = seen.lock().clone();
                 it.is_confirmed = written.is_ok();
             });
         }
