@@ -83,6 +83,7 @@ pub mod files {
 
 pub mod fleet {
     pub use crate::fleet::feeds::{LeafCounts, LeafHub};
+    pub use crate::fleet::gateways::grants_for_leaves;
     pub use crate::fleet::inventory::leaf_writers;
     pub use crate::fleet::projects::deletion::delete_project;
     pub use crate::fleet::projects::follow::{JoinedProjects, ProjectRight};

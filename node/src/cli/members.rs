@@ -12,6 +12,7 @@ use meshwork::internals::doors::answers::members::{
 use meshwork::internals::doors::answers::node::NodeReport;
 use meshwork::internals::protocol::{Availability, MemberStatus};
 use meshwork::internals::shell_word;
+use meshwork_node::internals::fleet::grants_for_leaves;
 use meshwork_sync::Grant;
 use serde_json::{Value as Json, json};
 
@@ -332,14 +333,12 @@ fn limit(folder: &Path, args: &LimitArgs) -> Result<(), Failure> {
 /// So do the grants that a gateway gets for the records of its leaves, which would fill several lines.
 pub(super) fn rights_in_words(may: &[String]) -> String {
     let partial = Grant::PARTIAL_LIST.to_string();
-    let is_gateway = may.iter().any(|it| it.starts_with(SITE_GRANT));
-    let is_for_leaves = |grant: &str| {
-        is_gateway && (grant.starts_with(SITE_GRANT) || GATEWAY_GRANTS.contains(&grant))
-    };
+    let for_leaves = grants_for_leaves(may);
+    let is_gateway = !for_leaves.is_empty();
 
     let grants = may.iter().map(String::as_str);
-    let rights =
-        Vec::from_iter(grants.filter(|it| *it != partial && !is_for_leaves(it))).join(", ");
+    let rights = grants.filter(|it| *it != partial && !for_leaves.contains(it));
+    let rights = Vec::from_iter(rights).join(", ");
 
     match (is_gateway, may.contains(&partial)) {
         (true, true) => format!("{rights} (gateway, partial list)"),
@@ -348,15 +347,6 @@ pub(super) fn rights_in_words(may: &[String]) -> String {
         (false, false) => rights,
     }
 }
-
-/// The beginning of the grant that a gateway has for each of its tickets.
-const SITE_GRANT: &str = "write meshwork.fleet/site/";
-/// The grants that all gateways have.
-const GATEWAY_GRANTS: [&str; 3] = [
-    "read meshwork.fleet/revoked/",
-    "read meshwork.fleet/roster/",
-    "write meshwork.fleet/settled/",
-];
 
 /// A limited member has no vote. Scripts are only warned, because the command has never asked them.
 fn confirm_loss_of_vote(door: &NodeClient, args: &LimitArgs) -> Result<(), Failure> {

@@ -50,6 +50,20 @@ pub(super) fn is_gateway(node: &Node, member: NodeId) -> bool {
     grants.any(|it| site_of(it).is_some())
 }
 
+/// Takes the grants of a member in words, and returns those that it has because it is a gateway.
+pub fn grants_for_leaves(may: &[String]) -> Vec<&str> {
+    let any_site = record_grant(Right::Write, SITE).to_string();
+    let shared = shared_grants().map(|it| it.to_string());
+
+    let is_gateway = may.iter().any(|it| it.starts_with(&any_site));
+    let is_for_leaves = |grant: &&String| grant.starts_with(&any_site) || shared.contains(grant);
+
+    match is_gateway {
+        true => Vec::from_iter(may.iter().filter(is_for_leaves).map(String::as_str)),
+        false => Vec::new(),
+    }
+}
+
 /// Returns the part of a prefix before its first placeholder.
 fn fixed_part(prefix: &Prefix) -> Prefix {
     let fixed = prefix.name.split(|it| *it == b'{').next();

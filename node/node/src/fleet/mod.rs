@@ -15,7 +15,7 @@ pub(crate) mod feeds;
 mod file_intake;
 mod file_receipts;
 mod file_receiver;
-mod gateways;
+pub(crate) mod gateways;
 pub(crate) mod inventory;
 mod manifests;
 mod positions;
