@@ -524,12 +524,17 @@ fn wait_for(door: &NodeClient, path: &str, wait: Duration) -> Result<(), Failure
 /// server with too little room for one large file looks like a slow one.
 fn advice_after_wait(folder: &FolderStatus) -> &'static str {
     let is_connected = |name: &String| !name.ends_with("(offline)");
+    let is_delivering = folder.undelivered_bytes > 0 && folder.waits_for.iter().any(is_connected);
 
-    match folder.undelivered_bytes > 0 && folder.waits_for.iter().any(is_connected) {
-        true => {
+    match folder.state {
+        SyncState::Paused => "continue the sync with `meshwork folder resume`",
+        SyncState::Waiting | SyncState::Working if is_delivering => {
             "the sync continues in the background. If it makes no progress, check the free room of the server in `meshwork status`. Raise its `room`, or free the room of a deleted file with `meshwork history NAME --purge`"
         }
-        false => "the sync continues in the background: see `meshwork folder status`",
+        SyncState::Asking | SyncState::Failed => "see `meshwork folder status`",
+        SyncState::Synced | SyncState::Working | SyncState::Waiting => {
+            "the sync continues in the background: see `meshwork folder status`"
+        }
     }
 }
 
@@ -598,6 +603,24 @@ mod tests {
                 "  and 2 more are not in sync"
             ]
         );
+    }
+
+    #[test]
+    fn only_a_folder_that_waits_for_a_connected_server_suggests_more_room() {
+        let advice = |state: &str, server: &str| {
+            let folder = json!({
+                "folder": "/home/ann/Album", "target": "photos/", "state": state,
+                "files": 1, "bytes": 9, "placeholders": 0, "left": 0, "left_bytes": 0,
+                "on_demand": false, "watched": true, "conflicts": [], "problems": [],
+                "problem_count": 0, "undelivered_bytes": 9, "waits_for": [server],
+            });
+            advice_after_wait(&serde_json::from_value(folder).unwrap())
+        };
+
+        assert!(advice("waiting", "cloud").contains("`room`"));
+        assert!(!advice("waiting", "cloud (offline)").contains("`room`"));
+        assert!(advice("paused", "cloud").ends_with("`meshwork folder resume`"));
+        assert!(!advice("failed", "cloud").contains("continues"));
     }
 
     #[test]
