@@ -88,6 +88,16 @@ impl ContentLender for FolderLender {
     }
 }
 
+/// Fails if a file cannot fit into a folder. Each attempt would otherwise download and discard as many
+/// bytes as the disk has free, and leave none for other programs meanwhile.
+fn check_fit(id: ContentId, room: u64, stored_bytes: u64) -> Result<(), SyncFailure> {
+    // The file may share its blocks with the stored bytes.
+    match room.saturating_add(stored_bytes) < id.bytes {
+        true => Err(SyncFailure::Io(TOO_LARGE.into())),
+        false => Ok(()),
+    }
+}
+
 impl OpenFolder {
     pub(super) fn lender(self: &Arc<Self>) -> Arc<dyn ContentLender> {
         Arc::new(FolderLender {
@@ -97,9 +107,7 @@ impl OpenFolder {
     }
 
     /// Opens the partial file of a content, or returns `None` if it has to pass through the store.
-    ///
-    /// Fails if the file cannot fit. Each attempt would otherwise download and discard as many bytes
-    /// as the disk has free, and leave none for other programs meanwhile.
+    /// Fails if the file cannot [fit](check_fit).
     pub(super) async fn open_partial(
         &self,
         content: &Content,
@@ -117,14 +125,8 @@ impl OpenFolder {
             it.has_all()
                 || earlier.is_none() && (Arc::strong_count(&it) > 1 || !it.present().is_empty())
         });
-        let here = earlier
-            .as_ref()
-            .and_then(|it| it.metadata().ok())
-            .map_or(0, |it| allocated(&it));
-        // Some network mounts report a size of 0.
-        let space = self.folder.space().ok().filter(|(_, size)| *size > 0);
-        let room = space.map_or(u64::MAX, |(free, _)| free.saturating_add(here));
 
+        let room = self.room_for(earlier.as_ref());
         let is_full = room < id.bytes.saturating_add(RESERVE_BYTES);
         if is_lendable(content) && !is_stored && !is_full {
             let file = earlier.map_or_else(|| self.create_hidden(&place), Ok)?;
@@ -144,11 +146,18 @@ impl OpenFolder {
         }
         drop(self.folder.remove_file(&place));
 
-        // The file may share its blocks with the stored bytes.
-        match room.saturating_add(stored_bytes) < id.bytes {
-            true => Err(SyncFailure::Io(TOO_LARGE.into())),
-            false => Ok(None),
-        }
+        check_fit(id, room, stored_bytes)?;
+        Ok(None)
+    }
+
+    /// Returns the free space of the folder, together with the blocks of an earlier partial file.
+    fn room_for(&self, earlier: Option<&File>) -> u64 {
+        let metadata = earlier.and_then(|it| it.metadata().ok());
+        let taken = metadata.map_or(0, |it| allocated(&it));
+
+        // Some network mounts report a size of 0.
+        let space = self.folder.space().ok().filter(|(_, size)| *size > 0);
+        space.map_or(u64::MAX, |(free, _)| free.saturating_add(taken))
     }
 
     /// Ends the download of a version that was renamed, replaced or deleted. The received groups go

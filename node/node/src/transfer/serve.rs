@@ -320,7 +320,8 @@ impl ContentServer {
                 return sender.send(&ContentAnswer::Lacks.encode()).await;
             };
             // The receiver verifies the bytes, too. But only this check makes a holder notice that
-            // its copy is damaged, so that it stops counting as a copy and is repaired.
+            // its copy is damaged, so that it stops counting as a copy and is repaired. A copy that
+            // is not read, because a synced folder has the original, is left to the periodic check.
             let bytes = id.shape().bytes_of(&piece);
             let original = self.original_of(&content).await;
             // The reading thread encodes the piece, which is still in the cache of its processor.
