@@ -130,6 +130,8 @@ const QUERY_BYTES_MAX: usize = 256 << 20;
 /// The memory for cached values with `--small-cache`.
 pub(crate) const SMALL_CACHE_BYTES: usize = 1 << 20;
 
+const PURGE_EVERY: Duration = Duration::from_mins(1);
+
 pub(crate) fn run(folder: &Path, args: &UpArgs) -> Result<(), Failure> {
     let form = match args.log_json {
         true => LogForm::Json,
@@ -152,6 +154,7 @@ pub(crate) fn run(folder: &Path, args: &UpArgs) -> Result<(), Failure> {
     let runtime = node_runtime::start()?;
     let signals = runtime.block_on(async { Signals::listen() })?;
     bound_the_stop()?;
+    runtime.spawn(purge_periodically());
     let ended = runtime.block_on(start(folder, args, key, signals));
     match ended {
         Err(failure) if args.as_service && failure.exit == Exit::Out => {
@@ -159,6 +162,15 @@ pub(crate) fn run(folder: &Path, args: &UpArgs) -> Result<(), Failure> {
             Ok(())
         }
         ended => ended,
+    }
+}
+
+/// Returns freed memory to the system. mimalloc does so only during later large allocations, so a
+/// quiet node would keep the memory of its last burst.
+async fn purge_periodically() {
+    loop {
+        tokio::time::sleep(PURGE_EVERY).await;
+        crate::purge_freed_memory();
     }
 }
 
