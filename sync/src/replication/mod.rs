@@ -645,9 +645,9 @@ impl Replication {
         let (node, cache) = (&mut self.node, &mut self.cache);
         #[cfg(feature = "planted")]
         node.storage.forget_tombstones(&mut node.io);
-        node.storage
-            .change_log
-            .take_if(|log| log.is_idle(node.io.now));
+        let change_log = &mut node.storage.change_log;
+        change_log.take_if(|log| log.is_idle(node.io.now));
+        change_log.iter_mut().for_each(|log| log.trim(node.io.now));
         node.policies.forget_old_tokens(&mut node.io);
         node.io.review_carriers();
         node.io.ledger.age_shared(node.io.now);

@@ -1,7 +1,8 @@
 //! The latest deltas that this store has merged, for continuous backups.
 //!
 //! The log is in memory, and exists only while it has a reader. A reader that falls behind loses its
-//! place and scans the store again, so a slow reader never delays a write.
+//! place and scans the store again, so a slow reader never delays a write. The log drops the deltas
+//! that all readers have passed, so its memory follows the rate of writes, and not their total.
 
 use core::time::Duration;
 use std::collections::VecDeque;
@@ -22,13 +23,16 @@ pub(crate) struct ChangeLog {
     deltas: VecDeque<Item>,
     bytes: usize,
     read_at: Time,
+    trimmed_at: Time,
+    /// The earliest place that a reader has asked for since `trimmed_at`.
+    wanted_from: Option<u64>,
 }
 
 /// The memory for deltas.
 const BYTES_MAX: usize = 32 << 20;
 /// The memory of a delta in addition to its name and encoding.
 const DELTA_BYTES: usize = 128;
-/// The time without a reader after which the log ends.
+/// The time for which the log keeps the place of a silent reader. Without any reader, it then ends.
 const IDLE_MAX: Duration = Duration::from_mins(5);
 
 impl ChangeLog {
@@ -46,6 +50,8 @@ impl ChangeLog {
             deltas: VecDeque::new(),
             bytes: 0,
             read_at: io.now,
+            trimmed_at: io.now,
+            wanted_from: None,
         }
     }
 
@@ -54,7 +60,23 @@ impl ChangeLog {
         let item = Item { key, object };
         self.bytes += bytes_of(&item);
         self.deltas.push_back(item);
-        while self.bytes > BYTES_MAX
+        self.drop_oldest_while(|log| log.bytes > BYTES_MAX);
+    }
+
+    /// Drops the deltas that no reader has asked for in the last [`IDLE_MAX`].
+    pub(crate) fn trim(&mut self, now: Time) {
+        if self.trimmed_at + IDLE_MAX >= now {
+            return;
+        }
+        self.trimmed_at = now;
+
+        let wanted_from = self.wanted_from.take().unwrap_or(u64::MAX);
+        self.drop_oldest_while(|log| log.first.next < wanted_from);
+        self.deltas.shrink_to(2 * self.deltas.len());
+    }
+
+    fn drop_oldest_while(&mut self, is_due: impl Fn(&Self) -> bool) {
+        while is_due(self)
             && let Some(oldest) = self.deltas.pop_front()
         {
             self.bytes -= bytes_of(&oldest);
@@ -80,10 +102,62 @@ impl ChangeLog {
         self.read_at = now;
         let skipped = usize::try_from(from.next.checked_sub(self.first.next)?).ok()?;
         let is_here = (from.store, from.log) == (self.first.store, self.first.log);
-        (is_here && skipped <= self.deltas.len()).then(|| self.deltas.range(skipped..))
+        (is_here && skipped <= self.deltas.len()).then_some(())?;
+
+        self.wanted_from = Some(self.wanted_from.map_or(from.next, |it| it.min(from.next)));
+        Some(self.deltas.range(skipped..))
     }
 }
 
 fn bytes_of(item: &Item) -> usize {
     DELTA_BYTES + item.key.name().len() + item.object.capacity()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(seconds: u64) -> Time {
+        Time(0) + Duration::from_secs(seconds)
+    }
+
+    fn empty_log() -> ChangeLog {
+        ChangeLog {
+            first: ChangeLogPlace {
+                store: ReplicaId::from_bytes([1; 8]),
+                log: 1,
+                next: 0,
+            },
+            deltas: VecDeque::new(),
+            bytes: 0,
+            read_at: at(0),
+            trimmed_at: at(0),
+            wanted_from: None,
+        }
+    }
+
+    /// Reads to the end of the log, and returns whether the reader has kept its place.
+    fn catch_up(log: &mut ChangeLog, place: &mut ChangeLogPlace, now: Time) -> bool {
+        let from = std::mem::replace(place, log.end());
+        log.read(from, now).is_some()
+    }
+
+    #[test]
+    fn an_hour_of_writes_leaves_only_the_deltas_that_a_slow_reader_may_need() {
+        let key = Key::new("notes", b"a").unwrap();
+        let mut log = empty_log();
+        let mut fast = log.end();
+        let mut slow = log.end();
+
+        for second in 1..=3_600 {
+            log.add(&key, &Object::new());
+            log.trim(at(second));
+
+            assert!(catch_up(&mut log, &mut fast, at(second)));
+            if second % 299 == 0 {
+                assert!(catch_up(&mut log, &mut slow, at(second)), "at {second} s");
+            }
+            assert!(log.deltas.len() <= 900, "at {second} s");
+        }
+    }
 }
