@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use meshwork_sync::LinkFlow;
+
 use super::group::{group, key, put};
 use super::net::{Net, ms};
 use crate::*;
@@ -49,6 +51,26 @@ fn a_leader_with_a_hanging_disk_yields_and_no_session_ends() {
         net.run_for(ms(3_000));
         let applied = |n: usize| net.group(n).unwrap().applied();
         assert_eq!(applied(leader), applied((leader + 1) % 3));
+    }
+}
+
+#[test]
+fn a_leader_with_a_hanging_disk_yields_to_the_nearer_voter() {
+    for [near_offset, far_offset] in [[1, 2], [2, 1]] {
+        let mut net = group(1, 3);
+        let leader = net.leader().unwrap();
+        let near = (leader + near_offset) % 3;
+        let far_id = net.hosts[(leader + far_offset) % 3].id;
+
+        let far_flow = LinkFlow {
+            round_trip: ms(700),
+            ..LinkFlow::default()
+        };
+        net.on(leader, |strong| strong.handle_flow(far_id, far_flow));
+        net.hosts[leader].stuck = true;
+        timed_put(&mut net, near);
+
+        assert_eq!(net.leader(), Some(near));
     }
 }
 
