@@ -117,17 +117,24 @@ impl LeafBook {
             .await;
             self.settle(&mut sensors).await?;
         }
-        for (sensor, expected) in sensors.iter().zip([&[0, 0, 0, 9][..], &[1, 1], &[2]]) {
-            let entries = self.entries(&own_log(&sensor.leaf)).await;
-            let mut found = Vec::from_iter(entries.into_iter().flatten().map(|it| it.1));
-            found.sort_unstable();
-            if found != expected {
-                return Err(Violation::Client(format!(
-                    "a copied leaf has the readings {found:?}, and not {expected:?}"
-                )));
-            }
+
+        let mut found = Vec::new();
+        for sensor in &sensors {
+            let Some(entries) = self.entries(&own_log(&sensor.leaf)).await else {
+                let wrong = "the readings of a copied leaf cannot be read";
+                return Err(Violation::Client(wrong.into()));
+            };
+            let mut values = Vec::from_iter(entries.into_iter().map(|it| it.1));
+            values.sort_unstable();
+            found.push(values);
         }
-        Ok(())
+
+        let expected = [&[0, 0, 0, 9][..], &[1, 1], &[2]];
+        (found == expected).then_some(()).ok_or_else(|| {
+            Violation::Client(format!(
+                "a copied leaf has the readings {found:?}, and not {expected:?}"
+            ))
+        })
     }
 
     /// Starts a device from one image more often than its record has writers. The image is itself a
