@@ -180,14 +180,9 @@ impl Growth {
         if !group.standing().leads || condition(&me) != Some(MemberCondition::Retired) {
             return None;
         }
-        let config = group.log().config();
-        let mut others = config
-            .voters
-            .iter()
-            .filter(|id| **id != me && config.outgoing.is_empty());
-        others
-            .find(|id| condition(id) == Some(MemberCondition::Up))
-            .copied()
+
+        let is_settled = group.log().config().outgoing.is_empty();
+        group.best_successor(|id, _| is_settled && condition(&id) == Some(MemberCondition::Up))
     }
 }
 

@@ -4,7 +4,6 @@
 //! if its disk is far behind those of a majority. The comparison is relative, so a group with only
 //! slow disks keeps its leader.
 
-use std::cmp::Reverse;
 use std::time::Duration;
 
 use meshwork_membership::Time;
@@ -151,20 +150,13 @@ impl Group {
         self.disk.lag.follow(now, ends);
     }
 
-    /// Transfers the leadership to the voter with the longest log, if this disk delays the group.
-    /// Among equal logs, the nearest voter wins. A far one would soon pass the leadership on again.
+    /// Transfers the leadership, if this disk delays the group.
     pub(super) fn yield_to_faster_disk(&mut self, now: Time) {
         if !self.disk.lag.is_too_long(now) {
             return;
         }
 
-        let heard = self.progress().filter(|it| it.2 == Heard::Lately);
-        let ranked = heard.filter_map(|(id, matched, _)| {
-            let (_, node) = self.other_voters().find(|it| it.0 == id)?;
-            let round_trip = self.flows.of(&node?).round_trip;
-            Some((matched, Reverse(round_trip), id))
-        });
-        let Some((.., successor)) = ranked.max() else {
+        let Some(successor) = self.best_successor(|_, heard| heard == Heard::Lately) else {
             return;
         };
 

@@ -1,13 +1,15 @@
 //! Adapts the timing and the messages of Raft to slow lines. Raft is safe for any timing.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use meshwork_membership::{NodeId, Time};
 use meshwork_sync::{LinkFlow, LinkFlows};
 use raft::ProgressState;
 
-use super::{Group, tick};
+use super::{Group, Heard, tick};
 use crate::frames::{Lane, encoded_bytes, short_bytes_max};
+use crate::records::VoterId;
 use crate::wire::{Kind, RaftMessage};
 
 /// The latest messages of this leader to one follower.
@@ -29,6 +31,24 @@ impl Group {
         let config = self.log().config();
         let voters = config.voters.iter().filter_map(|id| config.nodes.get(id));
         self.flows.majority(voters).unwrap_or_default()
+    }
+
+    /// Returns the eligible voter with the longest log. Among equal logs, the nearest voter wins,
+    /// because a far one would soon pass the leadership on again.
+    pub(crate) fn best_successor(
+        &self,
+        is_eligible: impl Fn(VoterId, Heard) -> bool,
+    ) -> Option<VoterId> {
+        let eligible = self.progress().filter(|it| is_eligible(it.0, it.2));
+        let ranked = eligible.filter_map(|(id, matched, _)| {
+            let (_, node) = self.other_voters().find(|it| it.0 == id)?;
+            let round_trip = self.flows.of(&node?).round_trip;
+            // A running transfer keeps its voter, because two candidates would split the votes.
+            let is_new = self.raft.raft.lead_transferee != Some(id);
+            Some((is_new, Reverse(matched), round_trip, id))
+        });
+
+        ranked.min().map(|(.., id)| id)
     }
 
     /// Returns a tick with which an election timeout covers four round trips. A backlog stretches

@@ -54,8 +54,8 @@ fn a_leader_with_a_hanging_disk_yields_and_no_session_ends() {
     }
 }
 
-#[test]
-fn a_leader_with_a_hanging_disk_yields_to_the_nearer_voter() {
+/// Checks that the nearer voter takes over, after `end_leadership` has changed the leader's host.
+fn assert_nearer_voter_follows(end_leadership: impl Fn(&mut Net, usize)) {
     for [near_offset, far_offset] in [[1, 2], [2, 1]] {
         let mut net = group(1, 3);
         let leader = net.leader().unwrap();
@@ -67,11 +67,25 @@ fn a_leader_with_a_hanging_disk_yields_to_the_nearer_voter() {
             ..LinkFlow::default()
         };
         net.on(leader, |strong| strong.handle_flow(far_id, far_flow));
-        net.hosts[leader].stuck = true;
+        end_leadership(&mut net, leader);
         timed_put(&mut net, near);
 
         assert_eq!(net.leader(), Some(near));
     }
+}
+
+#[test]
+fn a_leader_with_a_hanging_disk_yields_to_the_nearer_voter() {
+    assert_nearer_voter_follows(|net, leader| net.hosts[leader].stuck = true);
+}
+
+#[test]
+fn a_retired_leader_yields_to_the_nearer_voter() {
+    assert_nearer_voter_follows(|net, leader| {
+        net.hosts[leader].condition = growth::MemberCondition::Retired;
+        net.tell_members();
+        net.run_for(ms(1_000));
+    });
 }
 
 #[test]
