@@ -140,29 +140,6 @@ impl World {
         );
     }
 
-    /// Runs some work while each line has at least the rates of `least`. The round trips stay.
-    pub(crate) async fn with_rates_of<T>(
-        &self,
-        least: AccessLine,
-        work: impl Future<Output = T>,
-    ) -> T {
-        let mut before = Vec::new();
-        for number in 0..self.machines() {
-            let machine = &mut self.inner.borrow_mut().machines[number];
-            before.push((machine.uplink.rate, machine.downlink.rate));
-            machine.uplink.rate = machine.uplink.rate.map(|it| it.max(least.up));
-            machine.downlink.rate = machine.downlink.rate.map(|it| it.max(least.down));
-        }
-
-        let result = work.await;
-
-        for (number, rates) in before.into_iter().enumerate() {
-            let machine = &mut self.inner.borrow_mut().machines[number];
-            (machine.uplink.rate, machine.downlink.rate) = rates;
-        }
-        result
-    }
-
     /// Waits until a stream of content has crossed the lines of two machines.
     pub(crate) async fn cross(&self, ends: [usize; 2], mut bytes: usize) {
         while bytes > 0 && self.inner.borrow().line_rate(ends).is_some() {

@@ -34,6 +34,15 @@ fn a_backlog_does_not_overtake_the_manifest_of_its_transaction() {
 
 #[test]
 #[ignore = "long"]
+fn a_member_behind_a_satellite_line_waits_for_transactions_and_originals() {
+    let mut plan = Plan::of_seed(2_287, 3, Duration::from_secs(120), &[]);
+    plan.lasts = Duration::from_secs(30);
+
+    assert_eq!(plan.run(None, Keep::Timeline).violation, None);
+}
+
+#[test]
+#[ignore = "long"]
 fn the_planted_bugs_of_leaves_are_found() {
     for bug in [
         NodeBug::LeafDotReused,

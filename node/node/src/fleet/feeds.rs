@@ -11,7 +11,7 @@ use meshwork_base::locked::Locked;
 use meshwork_crdt::CausalContext;
 use meshwork_leaf_core::{KEYS_MAX, LeafId, Update};
 use meshwork_membership::Time;
-use meshwork_sync::{Cursor, Key, Prefix};
+use meshwork_sync::{Cursor, Key, LinkFlow, Prefix};
 use tokio::sync::{Mutex, Notify, Semaphore, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -160,11 +160,15 @@ impl LeafHub {
         None
     }
 
-    /// Drops the old manifests, and returns the time.
-    pub(super) async fn expire_manifests(&self) -> Option<Time> {
-        let now = self.mesh.call(|_, clock| clock.now).await?;
+    /// Drops the old manifests. Returns the time, and the state of the links that carry their parts.
+    pub(super) async fn expire_manifests(&self) -> Option<(Time, LinkFlow)> {
+        let looked = self
+            .mesh
+            .call(|node, clock| (clock.now, node.slowest_flow()));
+        let (now, flow) = looked.await?;
+
         self.manifests.lock().expire(now);
-        Some(now)
+        Some((now, flow))
     }
 
     /// Tells the sessions of all members which keys a transaction is about to write.

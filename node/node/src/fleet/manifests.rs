@@ -38,7 +38,8 @@ pub(super) struct RecentManifests {
     bytes: usize,
 }
 
-const KEPT_FOR: Duration = Duration::from_secs(30);
+/// This also limits the wait for the parts of a transaction, in which 64 kbit/s carry 480 kB.
+pub(super) const KEPT_FOR: Duration = Duration::from_mins(1);
 /// Further manifests displace the oldest ones.
 const BYTES_MAX: usize = 8 << 20;
 /// This many of the longest keys fit into a published message.

@@ -12,11 +12,11 @@ use futures::{StreamExt, stream};
 use meshwork_crdt::{CausalContext, Limits, Object};
 use meshwork_leaf_core::{Fetched, ToLeaf, Update, version_id};
 use meshwork_membership::Time;
-use meshwork_sync::{Key, ReadError};
+use meshwork_sync::{Key, LinkFlow, ReadError};
 
 use super::{LeafSession, WANTED_PAGE_BYTES, WHOLE_BYTES_MAX};
 use crate::fleet::feeds::{READS_AT_ONCE, unknown_version};
-use crate::fleet::manifests::TransactionManifest;
+use crate::fleet::manifests::{KEPT_FOR, TransactionManifest};
 use crate::mesh::{Mesh, RequestError};
 
 type NumberedManifests = BTreeMap<u64, Arc<TransactionManifest>>;
@@ -38,17 +38,25 @@ struct GatheredKey {
     update: Option<Update>,
     /// The unfinished transactions with changes in this version.
     parts: NumberedManifests,
-    until: Time,
+    since: Time,
     /// Whether the answer to the present request has to follow this key.
     is_awaited: bool,
 }
 
-/// The wait for the rest of a transaction, which does not come if its member has crashed.
+/// The wait for the rest of a transaction, which does not come if its member has crashed. The time
+/// in which a link has a backlog does not count, because the rest may be in it.
 const WAITS_FOR: Duration = Duration::from_secs(10);
 /// With more keys, a session stops waiting.
 const KEYS_MAX: usize = 2_048;
 /// Further objects are only announced.
 const BYTES_MAX: usize = 3 << 19;
+
+impl GatheredKey {
+    fn is_overdue(&self, now: Time, flow: LinkFlow) -> bool {
+        let silent_at = flow.silent_at(self.since, WAITS_FOR);
+        silent_at.min(self.since + KEPT_FOR) <= now
+    }
+}
 
 impl GatheredParts {
     pub(super) fn new(first: u64) -> Self {
@@ -95,14 +103,19 @@ impl GatheredParts {
         self.keys.entry(update.key.clone()).or_insert(GatheredKey {
             update: Some(update),
             parts,
-            until: before.as_ref().map_or(now + WAITS_FOR, |it| it.until),
+            since: before.as_ref().map_or(now, |it| it.since),
             is_awaited: before.is_some_and(|it| it.is_awaited),
         })
     }
 
     /// Takes the updates that are overdue, or leave no transaction incomplete.
-    fn release(&mut self, now: Time, may_read: impl Fn(&Key) -> bool) -> Vec<Update> {
-        let overdue = self.keys.values().filter(|it| it.until <= now);
+    fn release(
+        &mut self,
+        now: Time,
+        flow: LinkFlow,
+        may_read: impl Fn(&Key) -> bool,
+    ) -> Vec<Update> {
+        let overdue = self.keys.values().filter(|it| it.is_overdue(now, flow));
         self.finished.extend(overdue.flat_map(|it| it.parts.keys()));
         let mut whole = self.unfinished();
         let with_part = |key: &Key, number: u64| {
@@ -128,7 +141,7 @@ impl GatheredParts {
         // A key that lacks its part stays, so that it is not read again before its report.
         let released = self.keys.extract_if(.., |key, it| {
             let stays = waiting.contains(key) || it.parts.is_empty() && missing.contains(key);
-            !stays || it.until <= now
+            !stays || it.is_overdue(now, flow)
         });
         released.filter_map(|it| it.1.update).collect()
     }
@@ -151,7 +164,7 @@ impl LeafSession {
     }
 
     async fn gather_listed(&mut self) -> Option<()> {
-        let mut now = self.hub.expire_manifests().await?;
+        let (mut now, flow) = self.hub.expire_manifests().await?;
         let (oldest, gathered) = (self.hub.manifests.lock().oldest, &mut self.gathered);
         gathered.finished = gathered.finished.split_off(&oldest);
         gathered.keys.retain(|key, it| {
@@ -160,10 +173,10 @@ impl LeafSession {
         });
         let unread = self.take_listed(now);
         if self.read_parts(unread, now).await.is_none() {
-            now = now + WAITS_FOR;
+            now = now + KEPT_FOR;
         }
         let may_read = |key: &Key| self.prefixes.iter().any(|it| it.covers(key));
-        for update in self.gathered.release(now, may_read).into_iter().rev() {
+        for update in self.gathered.release(now, flow, may_read).into_iter().rev() {
             self.gathered.unsplit += 1;
             self.updates.push_front(Arc::new(update));
         }
@@ -326,21 +339,47 @@ mod tests {
 
     #[test]
     fn overlapping_transactions_wait_for_their_readable_keys_until_the_deadline() {
+        let idle = LinkFlow::default();
         let waiting = || {
             let mut gathered = GatheredParts::default();
             hold(&mut gathered, b'a', &[0]);
             hold(&mut gathered, b'b', &[0, 1]);
             gathered.delay_answers();
             hold(&mut gathered, b'z', &[]);
-            assert_eq!(gathered.release(Time(1), |_| true).len(), 1);
+            assert_eq!(gathered.release(Time(1), idle, |_| true).len(), 1);
             assert!(gathered.delays_answers());
             gathered
         };
-        assert_eq!(waiting().release(Time(1), |it| it.name() != b"c").len(), 2);
-        assert_eq!(waiting().release(Time(0) + WAITS_FOR, |_| true).len(), 2);
+        assert_eq!(
+            waiting()
+                .release(Time(1), idle, |it| it.name() != b"c")
+                .len(),
+            2
+        );
+        assert_eq!(
+            waiting().release(Time(0) + WAITS_FOR, idle, |_| true).len(),
+            2
+        );
         let mut gathered = waiting();
         hold(&mut gathered, b'c', &[1]);
-        assert_eq!(gathered.release(Time(1), |_| true).len(), 3);
+        assert_eq!(gathered.release(Time(1), idle, |_| true).len(), 3);
         assert!(!gathered.delays_answers());
+    }
+
+    #[test]
+    fn a_backlog_extends_the_wait_until_the_manifest_expires() {
+        let released = |backlog: Duration, waited: Duration| {
+            let mut gathered = GatheredParts::default();
+            hold(&mut gathered, b'a', &[0]);
+            let flow = LinkFlow {
+                receiving_at: Time(0) + backlog,
+                ..LinkFlow::default()
+            };
+            gathered.release(Time(0) + waited, flow, |_| true).len()
+        };
+
+        assert_eq!(released(WAITS_FOR, WAITS_FOR), 0);
+        assert_eq!(released(WAITS_FOR, 2 * WAITS_FOR), 1);
+        assert_eq!(released(KEPT_FOR, KEPT_FOR), 1);
     }
 }

@@ -1,6 +1,8 @@
 //! The checks of an upload that may come from a copy of its leaf. `sync/leaf/src/copies` has the rules.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
 
 use meshwork_crdt::Op;
 use meshwork_leaf_core::internals::{
@@ -12,6 +14,7 @@ use meshwork_sync::Key;
 use meshwork_sync::internals::{WriterVerdict, note_reused_dots};
 
 use super::Uploader;
+use crate::fleet::feeds::Inbox;
 use crate::fleet::quotas::ReplicaQuota;
 use crate::fleet::records::{LeafRecord, NAMESPACE, RETIRED, key_of, unavailable, unwritten};
 use crate::planted::{NodeBug, planted};
@@ -29,13 +32,26 @@ pub(in crate::fleet) struct CopyLink {
 }
 
 /// The time that a new writer waits for other connections, which may be broken.
-const ANSWERED_WITHIN_MS: u64 = 3_000;
+const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
+/// The round trips between members that a check-in adds: those for the record of the leaf, and for
+/// a batch and an upload that are ahead of it.
+const CHECK_IN_ROUND_TRIPS: u32 = 10;
 /// Limits the replica ids that a hostile leaf can add to a key.
 const WRITERS_PER_DAY: u64 = 288;
 
 impl CopyLink {
     pub(in crate::fleet) fn send(&mut self, notice: CopyNotice) {
         self.notices.extend(self.reads_notices.then_some(notice));
+    }
+
+    /// Asks the other sessions to check in, once for each writer. Returns the time of the request.
+    fn ask_once(&mut self, others: &[Arc<Inbox>], writer: u64, wall_ms: u64) -> u64 {
+        self.asked.take_if(|it| it.0 != writer);
+        let (_, asked_ms) = *self.asked.get_or_insert_with(|| {
+            others.iter().for_each(|it| it.ask_to_check_in());
+            (writer, wall_ms)
+        });
+        asked_ms
     }
 }
 
@@ -133,21 +149,22 @@ impl Uploader<'_> {
 
     /// Delays a first check-in, or the first change of a new writer, while
     /// another connected copy may check in.
-    pub(super) fn wait_for_original(&self, record: &LeafRecord) -> Option<Outcome> {
-        let (writer, link) = (self.upload.writer, &mut *self.copies.lock());
+    pub(super) async fn wait_for_original(&self, record: &LeafRecord) -> Option<Outcome> {
+        let writer = self.upload.writer;
         let is_new = record.ledger.is_untried(writer) || self.is_first_check_in(&record.ledger);
         // Each tab of a browser has a session.
         (self.quota.is_none() && is_new).then_some(())?;
+
         let others = self.hub.other_sessions(self.id, self.link.2);
-        link.asked.take_if(|it| it.0 != writer);
-        let (_, asked_ms) = *link.asked.get_or_insert_with(|| {
-            others.iter().for_each(|it| it.ask_to_check_in());
-            (writer, self.wall_ms)
-        });
-        let waits = !others.is_empty()
-            && !planted(NodeBug::LeafCloneAdmitted)
-            && asked_ms.abs_diff(self.wall_ms) < ANSWERED_WITHIN_MS;
-        waits.then_some(Outcome::Later {
+        let asked_ms = self.copies.lock().ask_once(&others, writer, self.wall_ms);
+        if others.is_empty() || planted(NodeBug::LeafCloneAdmitted) {
+            return None;
+        }
+
+        let flow = self.hub.mesh.call(|node, _| node.slowest_flow()).await?;
+        let patience = ANSWERED_WITHIN + flow.round_trip * CHECK_IN_ROUND_TRIPS;
+        let waited = Duration::from_millis(asked_ms.abs_diff(self.wall_ms));
+        (waited < patience).then_some(Outcome::Later {
             wait_ms: RECHECK_MS,
         })
     }

@@ -214,7 +214,7 @@ impl Uploader<'_> {
         } = self.upload;
         let allowance = self.allowance;
 
-        let delay = self.wait_for_original(record);
+        let delay = self.wait_for_original(record).await;
         let void = self.find_void(tags, record.usage).await;
         self.report_reused(&record.ledger, tags).await;
 

@@ -10,7 +10,6 @@ use meshwork_sync::{Key, Prefix};
 
 use super::link::SimLeaf;
 use super::{HONEST, LeafBook, SECOND, key};
-use crate::access_line::AccessLine;
 use crate::violation::Violation;
 
 /// A member writes this many keys in two rounds.
@@ -75,12 +74,8 @@ impl LeafBook {
                 leaf.write_together(&self.world, changes_of(author, round));
             }
         }
-
-        // A member waits 10 s for the rest of a transaction. A satellite phone carries 80 kB in
-        // this time, and these transactions have twice as much.
-        let watched = join_all(leaves.iter_mut().map(|it| self.watch(it)));
-        let watched = self.world.with_rates_of(AccessLine::MOBILE, watched).await;
-        let watched: Result<(), String> = watched.into_iter().collect();
+        let watched = leaves.iter_mut().map(|it| self.watch(it));
+        let watched: Result<(), String> = join_all(watched).await.into_iter().collect();
         watched.map_err(Violation::Client)
     }
 
