@@ -40,7 +40,7 @@ const SURVEY_RETRY: Duration = Duration::from_secs(5);
 /// Minimum time between two surveys of an idle mirror on battery. A question has up to 20 kB.
 const SURVEY_ON_BATTERY: Duration = Duration::from_secs(3_600);
 
-/// Silence after which a question is given up.
+/// Time after which a question is given up, unless its link has a backlog.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Stands for the version of a key that a replica does not know.
@@ -369,7 +369,7 @@ impl Cache {
     /// Handles a question that was not answered in time.
     pub(crate) fn survey_timed_out(&mut self, id: u64, node: &mut LocalNode) {
         if let Some(Survey { peer, asked_at, .. }) = self.mirrors.surveys.get(&id)
-            && let Some(later) = node.io.silent_later([peer], *asked_at, SURVEY_TIMEOUT)
+            && let Some(later) = node.io.held_up_until(peer, *asked_at)
         {
             node.io.set_timer(later, Timer::Surveyed(id));
         } else if self.mirrors.surveys.remove(&id).is_some() {

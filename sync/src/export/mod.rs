@@ -24,8 +24,8 @@ use crate::request::{ReadError, RequestId};
 /// The requests for pages that are in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Exports {
-    /// The node that was asked for each request, the time of this, and the allowed silence.
-    asked: BTreeMap<RequestId, (NodeId, Time, Duration)>,
+    /// The node that was asked for each request, and the time of this.
+    asked: BTreeMap<RequestId, (NodeId, Time)>,
     /// The pages that wait for the disk.
     held: Vec<HeldPage>,
 }
@@ -54,7 +54,7 @@ impl Exports {
         timeout: Duration,
         node: &mut LocalNode,
     ) {
-        self.asked.insert(id, (source, node.io.now, timeout));
+        self.asked.insert(id, (source, node.io.now));
         node.io.set_timer_in(timeout, Timer::Export(id));
         if source == node.io.me {
             if self.answer(source, id, &question, node).is_err() {
@@ -118,8 +118,8 @@ impl Exports {
     }
 
     pub(crate) fn timed_out(&mut self, id: RequestId, io: &mut Io) {
-        if let Some((source, since, patience)) = self.asked.get(&id)
-            && let Some(later) = io.silent_later([source], *since, *patience)
+        if let Some((source, since)) = self.asked.get(&id)
+            && let Some(later) = io.held_up_until(source, *since)
         {
             return io.set_timer(later, Timer::Export(id));
         }

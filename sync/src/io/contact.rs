@@ -14,6 +14,10 @@ use crate::message::flags::{BACKGROUND, without_flags};
 use crate::output::Refuser;
 use crate::request::silence::Silence;
 
+/// The longest wait for an overdue answer after a backlog. On a thin line, each regular sync is a
+/// brief backlog, so a wait as long as their period would never end.
+const AFTER_BACKLOG: Duration = Duration::from_secs(5);
+
 impl Io {
     pub(crate) fn is_connected(&self, peer: &NodeId) -> bool {
         self.peers.links.contains_key(peer)
@@ -92,6 +96,12 @@ impl Io {
         let links = peers.into_iter().filter_map(|it| self.peers.links.get(it));
         let at = links.map(|it| it.flow.silent_at(since, patience)).max()?;
         Some(at.min(since + Silence::TOTAL_MAX)).filter(|at| *at > self.now)
+    }
+
+    /// Returns a later deadline for a short question whose own has passed, if the answer may be in
+    /// a backlog.
+    pub(crate) fn held_up_until(&self, peer: &NodeId, asked_at: Time) -> Option<Time> {
+        self.silent_later([peer], asked_at, AFTER_BACKLOG)
     }
 
     /// The time after which other peers are asked as well.

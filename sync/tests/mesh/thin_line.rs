@@ -1,9 +1,9 @@
-//! Tests of pushes and syncs over a thin line between a laptop and three servers.
+//! Tests of pushes, syncs and questions over a thin line between a laptop and three servers.
 
 use std::time::Duration;
 
 use meshwork_crdt::Op;
-use meshwork_sync::{Config, Key, Level, Output};
+use meshwork_sync::{Config, ExportOf, ExportQuestion, Key, Level, LinkFlow, Output, PartitionSet};
 
 use crate::offline::{name, read, write};
 use crate::sim::{Sim, id, secs, view, write_of};
@@ -108,4 +108,59 @@ fn a_put_in_a_current_mirror_takes_one_round_trip() {
     }
     let found = read(&mut sim, 0, &name(0), Level::All).unwrap().object;
     assert_eq!(found.as_register().unwrap().siblings().count(), 1);
+}
+
+/// Loses the questions of the laptop, and runs for two minutes in which its links have a brief
+/// backlog at regular intervals.
+fn after_lost_questions(ask: impl FnOnce(&mut Sim), backlog_every: u64) -> Sim {
+    let mut sim = Sim::connected(7, 4, Config::default());
+    sim.run_for(secs(10));
+    sim.loss = 1_000;
+    ask(&mut sim);
+    sim.run_for(secs(1));
+    sim.loss = 0;
+
+    for _ in 0..120 / backlog_every {
+        let flow = LinkFlow {
+            round_trip: secs(7) / 10,
+            receiving_at: sim.now,
+            ..LinkFlow::default()
+        };
+        (0..3).for_each(|n| sim.on(LAPTOP, |core| core.handle_flow(id(n), flow)));
+        sim.run_for(secs(backlog_every));
+    }
+    sim
+}
+
+#[test]
+fn only_a_busy_line_hides_a_lost_survey() {
+    for (backlog_every, is_noticed) in [(30, true), (10, true), (1, false)] {
+        let sim = after_lost_questions(|sim| sim.keep(LAPTOP, "a"), backlog_every);
+
+        let is_complete = sim.core(LAPTOP).kept()[0].missing == 0;
+        assert_eq!(is_complete, is_noticed, "every {backlog_every} s");
+    }
+}
+
+#[test]
+fn only_a_busy_line_hides_a_lost_question_of_a_backup() {
+    let ask = |sim: &mut Sim| {
+        let question = ExportQuestion {
+            partitions: PartitionSet::of(sim.core(0).placement().held_by(id(0))),
+            of: ExportOf::Changes(None),
+            bytes_max: 1_000,
+        };
+        let now = sim.now;
+        sim.on(LAPTOP, |core| {
+            core.export(now, 1, (id(0), question), secs(60))
+        });
+    };
+
+    for (backlog_every, is_noticed) in [(30, true), (10, true), (1, false)] {
+        let sim = after_lost_questions(ask, backlog_every);
+
+        let mut answers = sim.answers.iter();
+        let has_ended = answers.any(|it| matches!(it.1, Output::Exported { .. }));
+        assert_eq!(has_ended, is_noticed, "every {backlog_every} s");
+    }
 }
