@@ -6,6 +6,7 @@ pub use crate::directory::{
 };
 pub use crate::erasures::ErasureDelay;
 pub use crate::follow::members_before;
+pub use crate::links::slowest_flow;
 pub use crate::mesh_keys::{
     ReplaceMeshKey, ValidMeshKey, adopt_mesh_key, confirm_mesh_key, enrol_mesh_key, mesh_keys,
 };

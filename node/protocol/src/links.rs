@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_crdt::ReplicaId;
 use meshwork_membership::{Member, Meta, NodeId, Spared, State, Time};
-use meshwork_sync::{Message, Terms};
+use meshwork_sync::{LinkFlow, Message, Terms};
 
 use super::class::Class;
 use super::node::{Node, Output};
@@ -658,4 +658,18 @@ impl Node {
         }
         self.follow_links(now);
     }
+}
+
+/// Returns the longest round trip and the latest backlog of all links. A wait follows them if any
+/// member may hold it up.
+#[must_use]
+pub fn slowest_flow(node: &Node) -> LinkFlow {
+    let peers = node.links.connected_since(0);
+    let flows = peers.map(|peer| node.replication.flow(peer));
+
+    flows.fold(LinkFlow::default(), |slowest, flow| LinkFlow {
+        round_trip: slowest.round_trip.max(flow.round_trip),
+        sending_at: slowest.sending_at.max(flow.busy_at()),
+        ..slowest
+    })
 }

@@ -6,7 +6,7 @@ use meshwork_membership::{NodeId, State, Time};
 use meshwork_strong::{
     CopyId, RecoverStrong, ResetStrong, ResumeStrong, StrongCopy, StrongError, StrongRequest,
 };
-use meshwork_sync::{Key, LinkFlow, Prefix, Replication, RequestId, Undelivered};
+use meshwork_sync::{Key, Prefix, Replication, RequestId, Undelivered};
 
 use super::clock::Clock;
 use super::node::{Node, Output};
@@ -25,21 +25,6 @@ impl Node {
     /// [`Output::Replication`].
     pub const fn replication_mut(&mut self) -> &mut Replication {
         &mut self.replication
-    }
-
-    /// Returns the longest round trip and the latest backlog of all links. A wait follows them if
-    /// any member may hold it up.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn slowest_flow(&self) -> LinkFlow {
-        let peers = self.links.connected_since(0);
-        let flows = peers.map(|peer| self.replication.flow(peer));
-
-        flows.fold(LinkFlow::default(), |slowest, flow| LinkFlow {
-            round_trip: slowest.round_trip.max(flow.round_trip),
-            sending_at: slowest.sending_at.max(flow.busy_at()),
-            ..slowest
-        })
     }
 
     /// Sets the time of the next requests, and expires keys by it.

@@ -11,6 +11,7 @@ use meshwork_base::locked::Locked;
 use meshwork_crdt::CausalContext;
 use meshwork_leaf_core::{KEYS_MAX, LeafId, Update};
 use meshwork_membership::Time;
+use meshwork_protocol::internals::slowest_flow;
 use meshwork_sync::{Cursor, Key, LinkFlow, Prefix};
 use tokio::sync::{Mutex, Notify, Semaphore, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -164,7 +165,7 @@ impl LeafHub {
     pub(super) async fn expire_manifests(&self) -> Option<(Time, LinkFlow)> {
         let looked = self
             .mesh
-            .call(|node, clock| (clock.now, node.slowest_flow()));
+            .call(|node, clock| (clock.now, slowest_flow(node)));
         let (now, flow) = looked.await?;
 
         self.manifests.lock().expire(now);

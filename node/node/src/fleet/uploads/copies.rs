@@ -10,6 +10,7 @@ use meshwork_leaf_core::internals::{
     rests_on_tags,
 };
 use meshwork_leaf_core::{Denial, Outcome, SentChange, may_write};
+use meshwork_protocol::internals::slowest_flow;
 use meshwork_sync::Key;
 use meshwork_sync::internals::{WriterVerdict, note_reused_dots};
 
@@ -161,7 +162,7 @@ impl Uploader<'_> {
             return None;
         }
 
-        let flow = self.hub.mesh.call(|node, _| node.slowest_flow()).await?;
+        let flow = self.hub.mesh.call(|node, _| slowest_flow(node)).await?;
         let patience = ANSWERED_WITHIN + flow.round_trip * CHECK_IN_ROUND_TRIPS;
         let waited = Duration::from_millis(asked_ms.abs_diff(self.wall_ms));
         (waited < patience).then_some(Outcome::Later {
