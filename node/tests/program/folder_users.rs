@@ -272,10 +272,15 @@ fn random_work_leaves_every_saved_content_visible() {
         let mut content = fs::rename(&path, &hand)
             .and_then(|()| fs::read(&hand))
             .unwrap_or_default();
-        saved.remove(&content);
+        let was_saved = saved.remove(&content);
+        let mut is_saved = true;
         let to = match below(6) {
             0 => None,
-            1 => Some(other),
+            1 => {
+                // A file that returns unchanged to its name does not undo the other user's change.
+                is_saved = was_saved || other != path;
+                Some(other)
+            }
             _ => {
                 content = format!("turn {turn};")
                     .repeat([1, 20_000][below(2)])
@@ -284,11 +289,12 @@ fn random_work_leaves_every_saved_content_visible() {
                 Some(path)
             }
         };
-        if to.is_some_and(|to| {
+        let is_placed = to.is_some_and(|to| {
             fs::create_dir_all(to.parent().unwrap())
                 .and_then(|()| fs::hard_link(&hand, to))
                 .is_ok()
-        }) {
+        });
+        if is_placed && is_saved {
             saved.insert(content);
         }
         match below(8) {
