@@ -1,9 +1,34 @@
-//! The handoff of many keys, and over a thin line.
+//! The handoff of many keys, over a thin line, and beside reads.
 
-use meshwork_sync::LinkFlow;
+use meshwork_sync::{Level, LinkFlow, Output};
 
-use crate::claims::{mesh, put};
-use crate::sim::{id, secs, view};
+use crate::claims::{key, mesh, put, siblings};
+use crate::sim::{id, read_of, secs, view};
+
+#[test]
+fn a_read_counts_a_replica_whose_backfill_ends_within_its_timeout() {
+    // On the slower links, the first answers arrive after the timer of the hedge.
+    for latency_us in [1_000, 120_000] {
+        let mut sim = mesh(4);
+        let mut names = (0..100).map(|number| format!("a/{number}"));
+        let moves = |name: &String| !sim.core(0).is_whole(key(name).position().partition());
+        let name = names.find(moves).unwrap();
+        put(&mut sim, 1, &name, b"x");
+        sim.run_for(secs(1));
+
+        sim.latency_us = (latency_us, latency_us + 100);
+        (0..4).for_each(|n| sim.set_view(n, view(0..3)));
+        sim.answers.clear();
+        (0..3).for_each(|n| sim.read(n, 9, read_of(key(&name), Level::All, secs(5))));
+        sim.run_for(secs(6));
+
+        let values = sim.answers.iter().filter_map(|(_, output)| match output {
+            Output::Found { result, .. } => Some(siblings(&result.as_ref().unwrap().object)),
+            _ => None,
+        });
+        assert_eq!(values.collect::<Vec<_>>(), [[b"x"]; 3]);
+    }
+}
 
 #[test]
 #[ignore = "long"]

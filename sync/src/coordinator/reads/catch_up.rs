@@ -4,6 +4,8 @@
 //! repeatedly until one of them has the writes that the client has seen. These writes may still be
 //! on their way to the replicas and to this node. This node may also have started a moment ago, and
 //! have no connections yet.
+//!
+//! A read that needs a replica in backfill is repeated in the same way.
 
 use meshwork_crdt::CausalContext;
 use meshwork_membership::planted::{Bug, planted};
@@ -45,10 +47,10 @@ impl Coordinator {
     }
 
     /// Checks the read again. By now, this node or the replicas that have answered may have the
-    /// writes that the client has seen.
+    /// writes that the client has seen, or complete copies.
     pub(super) fn look_again(&mut self, id: u64, node: &mut LocalNode, cache: &mut Cache) {
-        let is_behind = |pending: &PendingRead| !pending.seen.is_empty();
-        if !self.reads.get(&id).is_some_and(is_behind) {
+        let is_early = |read: &PendingRead| !read.seen.is_empty() || read.waits_for_backfill();
+        if !self.reads.get(&id).is_some_and(is_early) {
             return;
         }
         let Some(mut pending) = self.reads.remove(&id) else {

@@ -354,6 +354,10 @@ impl Coordinator {
             self.ask_more(id, usize::MAX, node);
             self.end_if_nobody_is_left(id, node, cache);
         } else if !pending.seen.is_empty() || pending.answered + awaited < pending.needed {
+            if pending.waits_for_backfill() {
+                // No replica reports the end of its backfill, so the read has to ask again.
+                self.hedge_later(id, node);
+            }
             self.ask_more(id, usize::MAX, node);
         }
     }

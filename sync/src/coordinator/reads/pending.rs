@@ -252,6 +252,14 @@ impl PendingRead {
         may && self.seen.is_empty()
     }
 
+    /// Whether all asked replicas have answered, but too few of them have complete copies.
+    pub(super) fn waits_for_backfill(&self) -> bool {
+        self.seen.is_empty()
+            && !self.may_end_short()
+            && self.answered < self.needed
+            && self.asked.len() == self.versions.len()
+    }
+
     /// Whether the merged state contains everything that a majority of the replicas has.
     pub(super) fn shows_all(&self) -> bool {
         self.checking.is_empty()
