@@ -12,7 +12,7 @@ trap 'rm -rf "$build"' EXIT
 cd "$build"
 
 npm install --before 2026-12-20 --save-exact --no-package-lock --ignore-scripts --no-audit --no-fund \
-    @automerge/automerge@3.5.0 \
+    @automerge/automerge@3.6.0 \
     @automerge/automerge-repo@2.5.6 \
     @automerge/automerge-repo-network-websocket@2.5.6 \
     @automerge/automerge-repo-storage-indexeddb@2.5.6 \

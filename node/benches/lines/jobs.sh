@@ -21,7 +21,7 @@ mirrored() { m l keep "$JOB/" --wait "${LIMIT}s" && soon lists "$KEYS" "$JOB/" -
 job_away() { m l keep away/ && kill "${PID[l]}" && wait "${PID[l]}" && on_records returned; }
 returned() { up l && mirrored; }
 job_js() {
-  on_records on l timeout "$LIMIT" node --experimental-websocket --input-type=module -e "
+  on_records on l timeout "$LIMIT" node --input-type=module -e "
     import { Meshwork } from '$HERE/../../server/js/meshwork.js';
     const token = '$(m a token create js --read js/)';
     const mesh = await Meshwork.open({ url: 'http://${IP[a]}:7119', token, keep: ['js/'] });

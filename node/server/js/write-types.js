@@ -1,6 +1,6 @@
 // Checks the types in the comments of `src/`, and writes `meshwork.d.ts` from them.
 //
-// MESHWORK_TYPES_MODULES  the folder in which `npm install typescript` was run
+// MESHWORK_TYPES_MODULES  the folder in which `npm install typescript@5` was run
 
 import { readFileSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';

@@ -97,8 +97,7 @@ fn run_tests(names: &[&str], nginx: Option<&str>) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("server/js/test");
     for name in names {
         let mut command = Command::new("node");
-        // Node.js 20 has `WebSocket` only with this flag.
-        command.args(["--experimental-websocket", "--test-reporter=tap"]);
+        command.arg("--test-reporter=tap");
         command.arg(format!("{name}.test.js")).current_dir(&folder);
         command.env("MESHWORK_NGINX", nginx.unwrap_or_default());
         let said = run_script(command.env("MESHWORK_PROGRAM", &program));
@@ -108,13 +107,18 @@ fn run_tests(names: &[&str], nginx: Option<&str>) {
     }
 }
 
-/// Whether a Node.js with `WebSocket` is installed. Reports the skipped test otherwise.
+/// Whether Node.js 26 or later is installed.
+pub(crate) fn is_node_recent() -> bool {
+    let probe = "process.exitCode = +(parseInt(process.versions.node) < 26)";
+    let ran = Command::new("node").args(["-e", probe]).output();
+    ran.is_ok_and(|ran| ran.status.success())
+}
+
+/// Does the same as [`is_node_recent`], and reports the skipped test.
 pub(crate) fn has_node() -> bool {
-    let mut node = Command::new("node");
-    node.args(["--experimental-websocket", "--version"]);
-    let is_recent = node.output().is_ok_and(|ran| ran.status.success());
+    let is_recent = is_node_recent();
     if !is_recent {
-        println!("SKIPPED: the JavaScript client needs Node.js 20.10 or later");
+        println!("SKIPPED: the JavaScript client needs Node.js 26 or later");
     }
     is_recent
 }

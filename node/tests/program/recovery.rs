@@ -662,13 +662,7 @@ impl World {
         });
         let mut browser = crate::javascript::node_to_kill();
         browser
-            .args([
-                "--no-warnings",
-                "--experimental-websocket",
-                "--input-type=module",
-                "-e",
-                BROWSER,
-            ])
+            .args(["--no-warnings", "--input-type=module", "-e", BROWSER])
             .args([
                 format!("http://{apps}"),
                 server.says("token create web --write web/"),

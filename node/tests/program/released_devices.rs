@@ -146,7 +146,7 @@ fn delivers_unsent_changes(store: &str) {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     let url = fs::read_to_string(hub.folder().join("apps.addr")).unwrap();
     let mut node = Command::new("node");
-    node.arg("--experimental-websocket").current_dir(&root);
+    node.current_dir(&root);
     node.arg(package.join("tests/released/replicas.mjs"));
     node.args(["deliver", store]).arg(package.join("server/js"));
     run_script(node.arg(url.trim()));

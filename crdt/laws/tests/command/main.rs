@@ -27,7 +27,10 @@ struct Project(TempDir);
 impl Project {
     fn needing(tool: &str) -> Option<Self> {
         let probe: &[&str] = match tool {
-            "node" => &["--experimental-websocket", "--version"],
+            "node" => &[
+                "-e",
+                "process.exitCode = +(parseInt(process.versions.node) < 26)",
+            ],
             "python3" => &["-c", "{} | {}"],
             _ => &["-c", ""],
         };
@@ -39,7 +42,7 @@ impl Project {
             println!(
                 "SKIPPED: this adapter needs {}",
                 if tool == "node" {
-                    "Node.js 20"
+                    "Node.js 26"
                 } else {
                     "Python 3.9"
                 }

@@ -16,7 +16,7 @@ const hex = byte => byte.toString(16).padStart(2, '0');
 export function fromJson(text) {
   const rounded = JSON.parse(text);
   if (!/\d{16}/.test(text)) return rounded;
-  // Node.js 20 does not show a reviver the source of a number, so long integers become marked strings.
+  // Older browsers do not show a reviver the source of a number, so long integers become marked strings.
   const mark = randomId();
   let isQuoted = false;
   const marked = text.replace(/\\.|"|-?\d[\d.eE+-]*/g, token => {

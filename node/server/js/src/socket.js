@@ -48,13 +48,6 @@ export const isHeartbeat = message => message.byteLength === 2;
  */
 export const importUnbundled = name => import(/* @vite-ignore */ /* webpackIgnore: true */ name);
 
-/** @returns {Promise<typeof WebSocket>} */
-async function socketClass() {
-  return globalThis.WebSocket ?? (await importUnbundled('ws').catch(cause => {
-    throw new MeshworkError('client', 'This Node.js has no WebSocket: run `npm install ws`.', { cause });
-  })).default;
-}
-
 /**
  * Returns the user of a token from an identity provider.
  * @param {string | undefined} token
@@ -104,8 +97,8 @@ export class ReplicaSocket {
         token = await transport.currentToken(rejected);
         // Every second round allows for a long line, and the others skip dead nodes quickly.
         const opensMs = SOCKET_OPENS_MS * (urls.length > 1 && failures % (2 * urls.length) < urls.length ? 1 : 4);
-        const [Socket, hello] = [await socketClass(), await this.engine.hello(token)];
-        return isOutdated ? undefined : this.#connect(Socket, url, token, hello, opensMs);
+        const hello = await this.engine.hello(token);
+        return isOutdated ? undefined : this.#connect(url, token, hello, opensMs);
       })().catch(failure => this.#fail(asFailure(failure)));
       rejected = error?.code === 'token' ? token : undefined;
       const wasStable = performance.now() - this.#answeredAt > STABLE_MS;
@@ -126,16 +119,15 @@ export class ReplicaSocket {
   }
 
   /**
-   * @param {typeof WebSocket} Socket
    * @param {string} url
    * @param {string} token
    * @param {object} hello
    * @param {number} opensMs
    * @returns {Promise<MeshworkError | undefined>}
    */
-  #connect(Socket, url, token, hello, opensMs) {
+  #connect(url, token, hello, opensMs) {
     if (this.transport.closing.signal.aborted) throw closed();
-    const socket = new Socket(withQuery(`${url.replace(/^http/, 'ws')}/replica`, { token }));
+    const socket = new WebSocket(withQuery(`${url.replace(/^http/, 'ws')}/replica`, { token }));
     const { promise, resolve } = deferred();
     const lost = () => this.end(this.send ? unreachable()
       : new MeshworkError('unreachable', `The node did not answer at ${url}/replica. It may be unreachable, or behind a proxy that passes no WebSockets.`));

@@ -34,7 +34,7 @@ test('each stored change of killed processes with one folder takes effect once',
   const { link, options, open, files } = await offline(t, 'killed/');
   const stored = [0, 0, 0];
   const children = stored.map((_, number) => {
-    const child = spawn(process.execPath, ['--no-warnings', '--experimental-websocket', '--input-type=module', '-e', `
+    const child = spawn(process.execPath, ['--no-warnings', '--input-type=module', '-e', `
       const { Meshwork } = await import(${JSON.stringify(new URL('../meshwork.js', import.meta.url))});
       const mesh = await Meshwork.open(${JSON.stringify(options)});
       // The long value makes a snapshot due, and the growing pauses let it win on a slow machine.

@@ -178,6 +178,6 @@ example('mesh.automerge(', async (t, run) => {
   const { repo, link, handle } = await run({ mesh: node.client(t), Repo, WebSocketClientAdapter, cbor }, '{ repo, link, handle }');
   t.after(() => repo.shutdown());
   await until(() => link.stateOf(handle) === 'saved');
-}, { skip: (!existsSync(AUTOMERGE) && 'examples/todo/vendor is not set up') || (!globalThis.WebSocket && '--experimental-websocket is not set') });
+}, { skip: !existsSync(AUTOMERGE) && 'examples/todo/vendor is not set up' });
 
 test('each example has a test', () => assert.deepEqual([...untested], []));
