@@ -27,7 +27,7 @@ jobs:
         with:
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
-      - run: rustup toolchain install 1.95 nightly --profile default --no-self-update && rustup default 1.95
+      - run: rustup toolchain install 1.100 nightly --profile default --no-self-update && rustup default 1.100
       - name: Make room, and fetch the lists of packages and the editing histories
         working-directory: ${{ runner.temp }}
         run: |
@@ -50,7 +50,7 @@ jobs:
         with:
           # The test builds the previous release from the history.
           fetch-depth: 0
-      - run: rustup toolchain install 1.95 --profile default --no-self-update && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile default --no-self-update && rustup default 1.100
       - name: Make room for two builds
         run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
       - run: .ci/run --long upgrade
@@ -72,7 +72,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.13"
-      - run: rustup toolchain install 1.95 --profile minimal --no-self-update && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal --no-self-update && rustup default 1.100
       - run: cargo build --locked --release -p meshwork ${{ runner.os == 'macOS' && '-p meshwork-python -p meshwork-laws' || '' }}
       - run: cargo build --locked --release -p meshwork-leaf --example door_sensor
       - name: Run the demo and a mesh of three nodes
@@ -123,7 +123,7 @@ jobs:
     if: github.ref_type == 'tag' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     # The programs need the glibc of their build, and Raspberry Pi OS 12 has this one.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
       - run: |
@@ -153,7 +153,7 @@ jobs:
           pattern: download-*
           merge-multiple: true
           path: target/packages
-      - run: rustup toolchain install 1.95 --profile minimal --no-self-update && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal --no-self-update && rustup default 1.100
       - name: Add macOS to the npm package and the checksums
         run: .ci/pack target/packages && cd target/packages && sha256sum meshwork* >SHA256SUMS
       - run: pipx install twine==7.0.0 && .ci/publish target/packages
@@ -179,7 +179,7 @@ jobs:
           python-version: "3.13"
       - uses: actions/setup-node@v6
         with:
-          node-version: 22
+          node-version: 26
       - uses: actions/download-artifact@v6
         with:
           name: release
@@ -203,13 +203,13 @@ jobs:
         with:
           name: release
           path: target/packages
-      - run: rustup toolchain install 1.95 --profile minimal --no-self-update && rustup default 1.95
-      # Trusted publishing needs Node.js 22.14 and npm 11.5.1. .ci/publish-test uses the same npm.
+      - run: rustup toolchain install 1.100 --profile minimal --no-self-update && rustup default 1.100
+      # Trusted publishing needs npm 11.5.1 or later. .ci/publish-test uses the same npm.
       - uses: actions/setup-node@v6
         with:
-          node-version: 24
+          node-version: 26
           package-manager-cache: false
-      - run: npm install --global npm@11.19.1 && pipx install twine==7.0.0
+      - run: npm install --global npm@12.2.3 && pipx install twine==7.0.0
       - env:
           CARGO_REGISTRY_TOKEN: ${{ secrets.CARGO_REGISTRY_TOKEN }}
           TWINE_PASSWORD: ${{ secrets.PYPI_TOKEN }}

@@ -63,7 +63,7 @@ impl FromStr for ReplicaId {
             });
         }
         let mut id = [0; 8];
-        for (byte, pair) in id.iter_mut().zip(digits.chunks_exact(2)) {
+        for (byte, pair) in id.iter_mut().zip(digits.as_chunks::<2>().0) {
             *byte = pair
                 .iter()
                 .try_fold(0, |high, digit| Some(high << 4 | hex_value(*digit)?))

@@ -281,7 +281,7 @@ fn identifiers(seeds: &mut Seeds) {
     let mut all: Vec<Vec<u8>> = texts.map(|text| text.as_bytes().to_vec()).to_vec();
     for step in [1, 2, 700] {
         let some: BTreeSet<Partition> = Partition::all().step_by(step).collect();
-        all.push(postcard::to_allocvec(&PartitionSet::from(&some)).expect("a vector grows"));
+        all.push(postcard::to_vec(&PartitionSet::from(&some)).expect("a vector grows"));
     }
     seeds.insert("keys_and_partitions", all);
 }

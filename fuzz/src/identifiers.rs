@@ -30,7 +30,7 @@ fn partition_set(bytes: &[u8]) {
     let partitions = set.partitions();
     let again = PartitionSet::from(&partitions);
     assert_eq!(again.partitions(), partitions);
-    let encoded = postcard::to_allocvec(&again).expect("a vector grows as needed");
+    let encoded = postcard::to_vec(&again).expect("a vector grows as needed");
     assert!(encoded.len() <= 515, "{} bytes", encoded.len());
     assert_eq!(postcard::from_bytes::<PartitionSet>(&encoded), Ok(again));
 }

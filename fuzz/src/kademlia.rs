@@ -353,7 +353,7 @@ fn config() -> Config {
 }
 
 fn encode(message: &impl serde::Serialize) -> Vec<u8> {
-    postcard::to_allocvec(message).expect("all lists have a known length")
+    postcard::to_vec(message).expect("all lists have a known length")
 }
 
 fn id(number: u8) -> NodeId {

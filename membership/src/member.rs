@@ -74,7 +74,7 @@ impl Remembered {
     #[expect(clippy::missing_panics_doc, reason = "no value can make it panic")]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![REMEMBERED_VERSION];
-        bytes.extend(postcard::to_allocvec(self).expect("its fields have known lengths"));
+        bytes.extend(postcard::to_vec(self).expect("its fields have known lengths"));
         bytes
     }
 

@@ -144,7 +144,8 @@ impl Message {
     #[must_use]
     #[expect(clippy::missing_panics_doc, reason = "no value can make it panic")]
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![WIRE_VERSION]).expect("its fields have known lengths")
+        postcard::serialize_with_flavor(self, vec![WIRE_VERSION])
+            .expect("its fields have known lengths")
     }
 
     /// Decodes a message.
@@ -216,7 +217,7 @@ impl Claim {
 
     /// Returns the size of the claim in a message, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        postcard::to_allocvec(self)
+        postcard::to_vec(self)
             .expect("its fields have known lengths")
             .len()
     }

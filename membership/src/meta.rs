@@ -63,7 +63,7 @@ impl Meta {
     #[must_use]
     #[expect(clippy::missing_panics_doc, reason = "no value can make it panic")]
     pub fn hash(&self) -> u32 {
-        let bytes = postcard::to_allocvec(self).expect("its fields have known lengths");
+        let bytes = postcard::to_vec(self).expect("its fields have known lengths");
         let sum = crate::table::hash(bytes.into_iter());
         u32::try_from(sum >> 32).unwrap_or(1).max(1)
     }
@@ -233,8 +233,8 @@ mod tests {
         }
     }
 
-    fn decode(meta: &Meta) -> Result<Meta, postcard::Error> {
-        postcard::from_bytes(&postcard::to_allocvec(meta).unwrap())
+    fn decode(meta: &Meta) -> Result<Meta, impl core::error::Error + PartialEq + use<>> {
+        postcard::from_bytes(&postcard::to_vec(meta).unwrap())
     }
 
     #[test]

@@ -113,7 +113,7 @@ impl FromStr for NodeId {
         if digits.len() != 2 * Self::BYTES {
             return Err(ParseNodeId);
         }
-        for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
+        for (byte, pair) in bytes.iter_mut().zip(digits.as_chunks::<2>().0) {
             *byte = pair.iter().fold(0u8, |high, low| {
                 (high << 4) | u8::try_from(*low).unwrap_or(0)
             });

@@ -73,8 +73,10 @@ impl<'a> BundledEntry<'a> {
         let head = (time, run, u32::from_be_bytes([a, b, c, d]), flagged);
         let value = Vec::with_capacity(32 + self.json.len());
         let head = match self.expires_ms {
-            Some(it) => postcard::to_extend(&(head, it.wrapping_sub(at.wall_ms())), value),
-            None => postcard::to_extend(&head, value),
+            Some(it) => {
+                postcard::serialize_with_flavor(&(head, it.wrapping_sub(at.wall_ms())), value)
+            }
+            None => postcard::serialize_with_flavor(&head, value),
         };
         let mut value = head.expect("encoding into a growing vector cannot fail");
         value.extend(self.json);

@@ -357,7 +357,7 @@ mod tests {
     #[test]
     fn a_key_is_written_as_its_parts() {
         let key = Key::parse("notes/today").unwrap();
-        let bytes = postcard::to_allocvec(&key).unwrap();
+        let bytes = postcard::to_vec(&key).unwrap();
         assert_eq!(bytes, b"\x05notes\x05today");
         assert_eq!(postcard::from_bytes::<Key>(&bytes).unwrap(), key);
         assert_eq!(key.position(), Position::of("notes", b"today"));

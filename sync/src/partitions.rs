@@ -140,11 +140,8 @@ mod tests {
 
     #[test]
     fn all_partitions_take_a_few_bytes_and_scattered_ones_their_bits() {
-        let bytes = |set: &BTreeSet<Partition>| {
-            postcard::to_allocvec(&PartitionSet::from(set))
-                .unwrap()
-                .len()
-        };
+        let bytes =
+            |set: &BTreeSet<Partition>| postcard::to_vec(&PartitionSet::from(set)).unwrap().len();
         assert!(bytes(&Partition::all().collect()) <= 6);
         assert!(bytes(&set((0..4096).step_by(2))) <= 515);
     }

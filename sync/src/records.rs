@@ -70,7 +70,8 @@ const SMALL_BYTES: usize = 384;
 pub(crate) fn encode<T: Serialize>(record: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(SMALL_BYTES);
     bytes.push(RECORD_VERSION);
-    postcard::to_extend(record, bytes).expect("encoding into a growing vector cannot fail")
+    postcard::serialize_with_flavor(record, bytes)
+        .expect("encoding into a growing vector cannot fail")
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, UnreadableRecord> {

@@ -15,7 +15,7 @@ fn main() {
             let context = context(actors, writes, None);
             let clock: VClock<[u8; 8]> =
                 ids(actors).map(|id| crdts::Dot::new(id, writes)).collect();
-            let clock = postcard::to_allocvec(&clock).expect("it has a size").len();
+            let clock = postcard::to_vec(&clock).expect("it has a size").len();
             let bytes = context.encode().len();
             line(
                 &format!("{actors} actors, {writes} writes of each, no gaps"),

@@ -146,7 +146,7 @@ fn one_add() {
                     time_each(1_000, |_| {
                         let context = set.read_ctx().derive_add_ctx(actor(n));
                         let op = set.add(element(n), context);
-                        postcard::to_allocvec(&op).expect("it has a size");
+                        postcard::to_vec(&op).expect("it has a size");
                         set.apply(op);
                         n += 1;
                     })
@@ -183,8 +183,8 @@ fn sizes() {
     heading("stored size of a set of 100,000 elements of 16 bytes, 16 actors");
     let mine = object_of((0..ELEMENTS).map(|n| Op::Insert(element(n))));
     let mine = mine.encode().len();
-    let same = postcard::to_allocvec(&theirs(0..ELEMENTS, actor)).expect("it has a size");
-    let short = postcard::to_allocvec(&theirs(0..ELEMENTS, |n| n % ACTORS)).expect("it has a size");
+    let same = postcard::to_vec(&theirs(0..ELEMENTS, actor)).expect("it has a size");
+    let short = postcard::to_vec(&theirs(0..ELEMENTS, |n| n % ACTORS)).expect("it has a size");
     for (what, bytes) in [
         ("crdts with the same 8-byte actors", same.len()),
         ("crdts with actors of 1 byte", short.len()),

@@ -59,10 +59,10 @@ where
             view: |_| V::default(),
             expected: |_| None,
             delta_since: |state, _| Some(state.clone()),
-            encode: |state| postcard::to_allocvec(state).expect("plain data always encodes"),
+            encode: |state| postcard::to_vec(state).expect("plain data always encodes"),
             decode: |bytes| {
                 let (state, rest) = postcard::take_from_bytes::<S>(bytes).ok()?;
-                let again = postcard::to_allocvec(&state).ok()?;
+                let again = postcard::to_vec(&state).ok()?;
                 (rest.is_empty() && again == bytes).then_some(state)
             },
             digest: None,

@@ -206,7 +206,7 @@ impl PlainChange {
         }
         let count = usize::try_from(unsigned(&mut left)?).ok()?;
         let deps = take(&mut left, count.checked_mul(32)? as u64)?;
-        let deps = deps.chunks_exact(32).filter_map(|dep| dep.try_into().ok());
+        let deps = deps.as_chunks::<32>().0.iter().copied();
         let deps = deps.map(ChangeHash).collect();
         let mut actors = alloc::vec![ActorId::from(string(&mut left)?)];
         let (seq, first) = (unsigned(&mut left)?, unsigned(&mut left)?);

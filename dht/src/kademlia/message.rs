@@ -76,7 +76,7 @@ pub fn sought_key(message: &[u8]) -> Option<RecordKey> {
 
 impl Message {
     pub(super) fn encode(&self) -> Vec<u8> {
-        postcard::to_allocvec(self).expect("all lists have a known length")
+        postcard::to_vec(self).expect("all lists have a known length")
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, RejectMessage> {

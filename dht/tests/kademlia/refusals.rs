@@ -111,11 +111,7 @@ fn a_bad_message_is_rejected_with_its_reason_and_leaves_the_request_open() {
     };
     let (number, _) = postcard::take_from_bytes::<u64>(&message[1..]).unwrap();
     let answer = |kind: u8, number: u64, rest: &[u8]| {
-        [
-            postcard::to_allocvec(&(kind, number)).unwrap(),
-            rest.to_vec(),
-        ]
-        .concat()
+        [postcard::to_vec(&(kind, number)).unwrap(), rest.to_vec()].concat()
     };
 
     let good = answer(NEAREST, number, &[0, 0]);

@@ -112,7 +112,7 @@ pub fn seeds() -> [Vec<Vec<u8>>; 2] {
             properties: Vec::new(),
             body,
         };
-        postcard::to_allocvec(&file).expect("all parts have known lengths")
+        postcard::to_vec(&file).expect("all parts have known lengths")
     });
     [messages.collect(), bodies.to_vec()]
 }

@@ -1,5 +1,6 @@
 //! The failures of backups and restores.
 
+use std::convert::Infallible;
 use std::error::Error;
 
 /// The reason why a backup or a restore has failed.
@@ -99,7 +100,8 @@ macro_rules! failed_from {
 failed_from!(
     std::io::Error,
     getrandom::Error,
-    postcard::Error,
+    postcard::SerializerError<Infallible, Infallible>,
+    postcard::DeserializerError<postcard::UnexpectedEnd, Infallible>,
     serde_json::Error
 );
 

@@ -1,6 +1,8 @@
 //! Builds C programs with the system's compiler, and runs them.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
+#[path = "../../tests/artifacts/mod.rs"]
+mod artifacts;
 mod compiler;
 
 use std::path::Path;

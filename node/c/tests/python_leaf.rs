@@ -1,9 +1,14 @@
 //! Runs the tests of the Python leaf, with the library and the program from this build.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
+#[path = "../../tests/artifacts/mod.rs"]
+mod artifacts;
+
 use std::env::consts::{DLL_PREFIX, DLL_SUFFIX};
 use std::path::Path;
 use std::process::Command;
+
+use artifacts::artifact;
 
 #[test]
 fn a_leaf_in_python_has_all_calls_and_leaves_its_process_intact() {
@@ -22,15 +27,15 @@ fn run(file: &str) {
         return eprintln!("SKIPPED: programs in Python need Python 3.9 or later");
     }
 
+    // The build folder may also hold the program of an earlier release.
     let test = std::env::current_exe().unwrap();
-    let built = test.parent().unwrap();
-    let program = built.with_file_name("meshwork");
+    let program = test.ancestors().nth(5).unwrap().join("meshwork");
     if !program.exists() {
         return eprintln!("SKIPPED: the Python leaf needs the program, so test with --workspace");
     }
 
     let package = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("python-leaf");
-    let library = built.join(format!("{DLL_PREFIX}meshwork_c{DLL_SUFFIX}"));
+    let library = artifact("meshwork-c", &format!("{DLL_PREFIX}meshwork_c{DLL_SUFFIX}")).unwrap();
     let ran = Command::new("python3")
         .arg(package.join("tests").join(file))
         .env("MESHWORK", program)

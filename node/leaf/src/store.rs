@@ -147,7 +147,7 @@ impl Store {
         file.sync_data()
             .and_then(|()| flush_folder(&self.folder))
             .map_err(failed)?;
-        self.file = Some(file).filter(|_| is_encrypted == self.cipher.is_some());
+        self.file = (is_encrypted == self.cipher.is_some()).then_some(file);
         Ok(header)
     }
 

@@ -3,6 +3,11 @@
 //! It accepts any certificate, because the [channel](crate::channel) within authenticates the member.
 //! A device thus needs neither a clock nor a list of authorities.
 
+#![allow(
+    deprecated,
+    reason = "`ring` keeps the leaf small, and no secret depends on this TLS"
+)]
+
 use std::io;
 use std::sync::Arc;
 

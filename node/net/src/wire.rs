@@ -411,7 +411,7 @@ pub fn decode_join_answer(bytes: &[u8]) -> Result<Result<JoinGrant, RefuseTicket
 }
 
 fn append<T: Serialize>(value: &T, bytes: Vec<u8>) -> Vec<u8> {
-    postcard::to_extend(value, bytes).expect("a vector takes any number of bytes")
+    postcard::serialize_with_flavor(value, bytes).expect("a vector takes any number of bytes")
 }
 
 fn whole<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, DecodeFrame> {

@@ -148,7 +148,7 @@ impl Takeover {
     }
 
     fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, Vec::new()).expect("a vector can grow")
+        postcard::serialize_with_flavor(self, Vec::new()).expect("a vector can grow")
     }
 }
 

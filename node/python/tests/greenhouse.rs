@@ -1,6 +1,9 @@
 //! Runs a Python program with the module from this build.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
+#[path = "../../tests/artifacts/mod.rs"]
+mod artifacts;
+
 use std::path::Path;
 use std::process::Command;
 
@@ -38,10 +41,9 @@ fn run(interpreter: &mut Command, script: &str) {
     if !python(&["-c", is_known]).is_ok_and(|ran| ran.status.success()) {
         return eprintln!("SKIPPED: programs in Python need Python 3.9 or later");
     }
-    let test = std::env::current_exe().unwrap();
-    let built = test.parent().unwrap();
     let name = |ending| format!("{}meshwork_python{ending}", std::env::consts::DLL_PREFIX);
-    let module = built.join(name(std::env::consts::DLL_SUFFIX));
+    let module =
+        artifacts::artifact("meshwork-python", &name(std::env::consts::DLL_SUFFIX)).unwrap();
     let scratch = tempfile::tempdir().unwrap();
     std::fs::copy(module, scratch.path().join("meshwork.abi3.so")).unwrap();
     let ran = interpreter

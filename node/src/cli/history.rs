@@ -148,7 +148,7 @@ fn print_versions(door: &NodeClient, key: &Key, args: &HistoryArgs) -> Result<()
         return versions.iter().try_for_each(output::json);
     }
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING);
+    table.load_style(presets::NOTHING);
     for (number, version) in (1..).zip(&versions) {
         let fate = match version.deleted {
             true => "deleted",

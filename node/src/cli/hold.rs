@@ -144,7 +144,7 @@ impl Held {
                     output::person("ending the command; press Ctrl-C again to kill it");
                 }
                 News::Lost(why) => {
-                    running.end(GRACE, &[])?;
+                    let _exit = running.end(GRACE, &[])?;
                     return Err(lost(&format!("{why}. The command was stopped")));
                 }
                 News::Granted { .. } | News::Failed(_) | News::Alive | News::Interrupted(_) => {}

@@ -120,7 +120,7 @@ pub(crate) fn counted(count: impl Display, noun: &str) -> String {
 /// Starts a table without lines between its cells.
 pub(crate) fn table(header: impl Into<Row>) -> Table {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_header(header);
+    table.load_style(presets::NOTHING).set_header(header);
     table
 }
 

@@ -76,9 +76,9 @@ impl FileValue {
     }
 
     fn body(&self) -> Vec<u8> {
-        let mut body = postcard::to_allocvec(self).expect("all parts have known lengths");
+        let mut body = postcard::to_vec(self).expect("all parts have known lengths");
         if !self.properties.is_empty() {
-            let properties = postcard::to_allocvec(&self.properties);
+            let properties = postcard::to_vec(&self.properties);
             body.extend(properties.expect("texts have known lengths"));
         }
         body
@@ -211,7 +211,7 @@ mod tests {
     fn a_later_release_may_add_data() {
         let key = Key::parse("photos/a.png").unwrap();
         let file = file(FileBody::Inline(b"png".to_vec()));
-        let body = [postcard::to_allocvec(&file).unwrap(), b"more".to_vec()].concat();
+        let body = [postcard::to_vec(&file).unwrap(), b"more".to_vec()].concat();
         let value = sealed(&key, &body);
         assert_eq!(FileValue::decode(&key, &value), Some(file));
     }

@@ -129,7 +129,7 @@ impl Marker {
             machine: machine(),
             store: FileIdentity::at(&folder.join(STORE))?,
         };
-        file.write_all(&postcard::to_allocvec(&marker).map_err(io::Error::other)?)?;
+        file.write_all(&postcard::to_vec(&marker).map_err(io::Error::other)?)?;
         file.sync_all()?;
         drop(file);
         rename_durably(&beside, &path)?;

@@ -385,7 +385,7 @@ impl OpenFolder {
                 writer: own.to_bytes(),
                 number,
             };
-            Ok::<_, SyncFailure>(Some(version).filter(|_| number > after))
+            Ok::<_, SyncFailure>((number > after).then_some(version))
         });
         Ok(self.append(settled?)?)
     }

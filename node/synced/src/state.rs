@@ -207,7 +207,7 @@ impl ScannedPart {
         if self.deep.contains(&None) || self.flat.contains(&path.parent()) {
             return true;
         }
-        let mut place = Some(path.clone()).filter(|_| !self.deep.is_empty());
+        let mut place = (!self.deep.is_empty()).then(|| path.clone());
         while place.is_some() {
             if self.deep.contains(&place) {
                 return true;

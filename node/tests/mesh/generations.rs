@@ -37,7 +37,7 @@ async fn generation_31() -> Member {
         chain.encode(),
         Vec::<()>::new(),
     );
-    let record = postcard::to_allocvec(&record).unwrap();
+    let record = postcard::to_vec(&record).unwrap();
     std::fs::write(folder.path().join("member"), record).unwrap();
     let mesh = start(&folder).await;
     Member { folder, mesh }

@@ -48,7 +48,7 @@ async fn values_are_put_read_listed_and_deleted_by_name() -> Outcome {
     let tags = sensors.g_set("tags");
     tags.add("frost").await?;
     for tag in tags.texts().await? {
-        assert_eq!(format!("{tag}"), "frost");
+        assert_eq!(tag.to_string(), "frost");
     }
     let note = sensors.document("note");
     note.push_str("water").await?;

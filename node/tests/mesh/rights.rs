@@ -154,7 +154,7 @@ fn certified_by(member: &Member, name: &str) -> TempDir {
     let (version, record) = bytes.split_first().unwrap();
     let (mesh, mesh_name, _, _, seeds): Record = postcard::from_bytes(record).unwrap();
     let record: Record = (mesh, mesh_name, false, credential.unwrap().encode(), seeds);
-    let bytes = postcard::to_extend(&record, vec![*version]).unwrap();
+    let bytes = postcard::serialize_with_flavor(&record, vec![*version]).unwrap();
     std::fs::write(file(&folder), bytes).unwrap();
     folder
 }

@@ -53,7 +53,7 @@ impl Till {
         let less = |left: usize| left.checked_sub(1);
         let left = self
             .left
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, less);
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, less);
         if left == Ok(1) {
             std::future::pending::<()>().await;
         }

@@ -11,6 +11,8 @@
 mod archive;
 mod archive_bucket;
 mod archive_storage;
+#[path = "../artifacts/mod.rs"]
+mod artifacts;
 mod attachments;
 mod backup;
 mod backup_state;

@@ -100,7 +100,7 @@ pub(crate) fn stayed_here(folder: &Path) {
     let witness = folder.join("witness").metadata().unwrap();
     let changed = (witness.ctime(), witness.ctime_nsec());
     let written = (generation, file, changed, None::<u64>);
-    fs::write(marker, postcard::to_allocvec(&written).unwrap()).unwrap();
+    fs::write(marker, postcard::to_vec(&written).unwrap()).unwrap();
 }
 
 /// Lets the system choose the ports if the test has no network of its own.

@@ -2,7 +2,7 @@
 # Writes the stores of devices that later releases must open, with the code of a release:
 #   fill-devices.sh PROGRAM LEAF SOURCES OUT.tar.gz
 # All paths are absolute. `.ci/earlier` leaves PROGRAM and SOURCES in target/earlier, and LEAF, the
-# release's libmeshwork_leaf-*.rlib, in target/debug/deps. The script needs GNU tar, Chromium, and
+# release's libmeshwork_leaf-*.rlib, below target/debug/build. The script needs GNU tar, Chromium, and
 # `playwright-core` in the folder MESHWORK_BROWSER_MODULES.
 #
 #   hub           a server with bundled readings
@@ -47,7 +47,8 @@ start hub --apps 127.0.0.1:0 --origin '*'
 
 hub put config/rate 5
 ticket=$(hub invite --leaf --expires 3650d --append 'readings/{name}/' --write 'state/{name}/' --read config/)
-rustc --edition 2024 "$here/fill_leaf.rs" --extern "meshwork_leaf=$leaf" -L "dependency=${leaf%/*}"
+units=("${leaf%/*/*/*/*}"/*/*/out)
+rustc --edition 2024 "$here/fill_leaf.rs" --extern "meshwork_leaf=$leaf" "${units[@]/#/-Ldependency=}"
 ./fill_leaf till "$ticket"
 # The deleted reading leaves a tombstone within its bundle.
 hub del "$(hub ls readings/till/air/ | sed -n 1p)"
@@ -55,7 +56,7 @@ hub log read readings/till/air >expected.txt
 
 hub token create app --write browser/ --write replica/ --expires 3650d >app-token
 for store in browser replica; do
-  node --experimental-websocket "$here/replicas.mjs" fill "$store" "$sources/node/server/js" "$(<hub/apps.addr)"
+  node "$here/replicas.mjs" fill "$store" "$sources/node/server/js" "$(<hub/apps.addr)"
 done
 
 # With one required copy and no room, the laptop drops its own copies once the hub has them.

@@ -175,7 +175,8 @@ pub(crate) fn decode_frame(frame: &[u8]) -> Result<Vec<Message>, RejectClaims> {
 }
 
 pub(crate) fn encode_record(record: &impl Serialize) -> Vec<u8> {
-    postcard::to_extend(record, vec![RECORD_VERSION]).expect("a vector takes any number of bytes")
+    postcard::serialize_with_flavor(record, vec![RECORD_VERSION])
+        .expect("a vector takes any number of bytes")
 }
 
 pub(crate) fn decode_record<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {

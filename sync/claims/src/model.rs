@@ -82,7 +82,8 @@ impl Disk {
             self.commit(batch);
             acceptor.handle_stored(self);
         }
-        Some(acceptor.take_replies().pop()?.1).filter(|_| fate != Fate::ReplyLost)
+        let (_, reply) = acceptor.take_replies().pop()?;
+        (fate != Fate::ReplyLost).then_some(reply)
     }
 }
 
@@ -478,7 +479,7 @@ fn requests_and_replies_have_the_same_limit_for_values() {
             ),
             Message::Reply(exchange, Reply::Promised(Some(vote))),
         ] {
-            let frame = postcard::to_extend(&message, vec![FRAME_VERSION]).unwrap();
+            let frame = postcard::serialize_with_flavor(&message, vec![FRAME_VERSION]).unwrap();
             assert_eq!(
                 decode_frame(&frame).is_ok(),
                 length == crate::VALUE_BYTES_MAX

@@ -105,7 +105,7 @@ impl Outbox {
             self.own.push_back(message);
         } else if self.peers.contains_key(&to) {
             let frame = self.frames.entry(to).or_insert_with(|| vec![FRAME_VERSION]);
-            *frame = postcard::to_extend(&message, take(frame))
+            *frame = postcard::serialize_with_flavor(&message, take(frame))
                 .expect("a vector takes any number of bytes");
             if frame.len() > FRAME_BYTES {
                 self.outputs.extend(

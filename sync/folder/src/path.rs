@@ -158,9 +158,9 @@ mod tests {
     #[test]
     fn stored_paths_are_checked_again() {
         let path = FolderPath::new(b"a/b").unwrap();
-        let bytes = postcard::to_allocvec(&path).unwrap();
+        let bytes = postcard::to_vec(&path).unwrap();
         assert_eq!(postcard::from_bytes(&bytes), Ok(path));
-        let wrong = postcard::to_allocvec(&ByteBuf::from(b"../b".to_vec())).unwrap();
+        let wrong = postcard::to_vec(&ByteBuf::from(b"../b".to_vec())).unwrap();
         assert!(postcard::from_bytes::<FolderPath>(&wrong).is_err());
     }
 }

@@ -156,7 +156,8 @@ impl FolderRecord {
     /// Never, because all parts have known lengths.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let body = postcard::to_extend(self, vec![VERSION]).expect("all parts have known lengths");
+        let body = postcard::serialize_with_flavor(self, vec![VERSION])
+            .expect("all parts have known lengths");
         let length = u32::try_from(body.len()).expect("a path is short");
         let hash = blake3::hash(&body);
         let (mark, _) = hash.as_bytes().split_at(HEAD_BYTES / 2);

@@ -263,7 +263,7 @@ fn has_more_elements(value: &Value, count: usize) -> bool {
 
 pub fn encode(value: &impl Serialize) -> Vec<u8> {
     // This fails only for sequences of unknown length, which no message or record has.
-    postcard::to_allocvec(value).unwrap_or_default()
+    postcard::to_vec(value).unwrap_or_default()
 }
 
 /// Decodes a message or a record. Further bytes are fields of a later release.

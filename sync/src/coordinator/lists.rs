@@ -519,7 +519,7 @@ fn answer_list(from: NodeId, question: ListPage, node: &mut LocalNode, cache: &C
 }
 
 fn digest_if_long(names: &[ByteBuf]) -> Option<Vec<u8>> {
-    let bytes = postcard::to_allocvec(names).ok()?;
+    let bytes = postcard::to_vec(names).ok()?;
     (bytes.len() > BRIEF_BYTES_MAX).then(|| blake3::hash(&bytes).as_bytes().to_vec())
 }
 

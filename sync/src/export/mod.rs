@@ -94,7 +94,7 @@ impl Exports {
     pub(crate) fn release(&mut self, io: &mut Io) {
         let is_due = |it: &mut HeldPage| io.journal.is_durable(it.batch) || io.journal.is_stuck();
         for held in self.held.extract_if(.., is_due).collect::<Vec<_>>() {
-            let page = Some(held.page).filter(|_| io.journal.is_durable(held.batch));
+            let page = io.journal.is_durable(held.batch).then_some(held.page);
             let (id, page) = (held.id, Box::new(page.unwrap_or_default()));
             match held.reader == io.me {
                 true => self.end(id, Ok(page), io),

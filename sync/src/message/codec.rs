@@ -41,7 +41,7 @@ impl Message {
     #[must_use]
     #[expect(clippy::missing_panics_doc, reason = "a vector grows as needed")]
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![WIRE_VERSION])
+        postcard::serialize_with_flavor(self, vec![WIRE_VERSION])
             .expect("encoding into a growing vector cannot fail")
     }
 

@@ -115,7 +115,7 @@ impl Namespaces {
     /// A digest of all records.
     pub(super) fn digest(&self) -> [u8; 32] {
         *self.digest.get_or_init(|| {
-            let bytes = postcard::to_allocvec(&self.records);
+            let bytes = postcard::to_vec(&self.records);
             *blake3::hash(&bytes.expect("maps and texts have known lengths")).as_bytes()
         })
     }

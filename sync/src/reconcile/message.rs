@@ -139,7 +139,7 @@ impl Reply {
 }
 
 fn to_bytes(message: &impl Serialize) -> Vec<u8> {
-    postcard::to_extend(message, vec![VERSION])
+    postcard::serialize_with_flavor(message, vec![VERSION])
         .expect("these messages serialize, and a vector takes any number of bytes")
 }
 

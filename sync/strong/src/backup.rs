@@ -85,8 +85,8 @@ impl Writer {
     }
 
     pub(crate) fn put<T: Serialize + ?Sized>(mut self, value: &T) -> Self {
-        self.0 =
-            postcard::to_extend(value, self.0).expect("encoding into a growing vector cannot fail");
+        self.0 = postcard::serialize_with_flavor(value, self.0)
+            .expect("encoding into a growing vector cannot fail");
         self
     }
 

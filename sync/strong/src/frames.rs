@@ -31,7 +31,7 @@ impl Lane {
 }
 
 pub(crate) fn encoded_bytes(message: &impl serde::Serialize) -> usize {
-    postcard::serialize_with_flavor(message, postcard::ser_flavors::Size::default()).unwrap_or(0)
+    postcard::serialized_size(message).unwrap_or(0)
 }
 
 /// The length of a message that is short on every line.

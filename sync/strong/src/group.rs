@@ -454,7 +454,7 @@ impl Group {
         commands: Vec<Command>,
     ) -> Result<u64, Vec<Command>> {
         self.wake(now);
-        let taken = postcard::to_allocvec(&commands)
+        let taken = postcard::to_vec(&commands)
             .ok()
             .and_then(|data| self.raft.propose(Vec::new(), data).ok());
         if taken.is_none() {
@@ -475,7 +475,7 @@ impl Group {
     /// happen.
     pub(crate) fn propose_change(&mut self, now: Time, change: &VotersChange) {
         self.wake(now);
-        if let Ok(context) = postcard::to_allocvec(change) {
+        if let Ok(context) = postcard::to_vec(change) {
             // If raft refuses the change, the next check of the voters proposes it again.
             drop(self.raft.propose_conf_change(context, change.to_raft()));
             self.pump(now);

@@ -124,7 +124,7 @@ pub(crate) fn redacted(key: &Key, value: &[u8]) -> Option<(Key, Vec<u8>)> {
 fn without_group(job: &[u8]) -> Option<Vec<u8>> {
     let (mut head, rest) = postcard::take_from_bytes::<(u8, u64, u8, Option<&str>)>(job).ok()?;
     head.3 = None;
-    Some([postcard::to_allocvec(&head).ok()?.as_slice(), rest].concat())
+    Some([postcard::to_vec(&head).ok()?.as_slice(), rest].concat())
 }
 
 fn without_actions(begun: &[u8]) -> Option<Vec<u8>> {
@@ -133,7 +133,7 @@ fn without_actions(begun: &[u8]) -> Option<Vec<u8>> {
     for step in &mut saga.3 {
         *step = (step.0, GuestAction::Code, None, Vec::new(), false, 0, 0);
     }
-    postcard::to_allocvec(&(saga, input)).ok()
+    postcard::to_vec(&(saga, input)).ok()
 }
 
 fn changes_keys(step: &GuestStep<'_>) -> bool {

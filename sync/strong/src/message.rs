@@ -417,7 +417,8 @@ impl Message {
         if frame.is_empty() {
             frame.push(VERSION);
         }
-        postcard::to_extend(self, frame).expect("encoding into a growing vector cannot fail")
+        postcard::serialize_with_flavor(self, frame)
+            .expect("encoding into a growing vector cannot fail")
     }
 
     /// Creates a frame from one message that was encoded as part of another frame.

@@ -327,7 +327,7 @@ pub(crate) fn part_key(snapshot: u64, part: u32) -> Vec<u8> {
 }
 
 pub(crate) fn encode<T: Serialize>(record: &T) -> Vec<u8> {
-    postcard::to_extend(record, vec![RECORD_VERSION])
+    postcard::serialize_with_flavor(record, vec![RECORD_VERSION])
         .expect("encoding into a growing vector cannot fail")
 }
 

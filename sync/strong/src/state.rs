@@ -292,8 +292,8 @@ impl State {
     #[must_use]
     pub fn snapshot(&self) -> Vec<u8> {
         let encoded = match self.sequences_after {
-            0 => postcard::to_extend(&self.kept, vec![SNAPSHOT_VERSION]),
-            after => postcard::to_extend(&(&self.kept, after), vec![RECOVERED_VERSION]),
+            0 => postcard::serialize_with_flavor(&self.kept, vec![SNAPSHOT_VERSION]),
+            after => postcard::serialize_with_flavor(&(&self.kept, after), vec![RECOVERED_VERSION]),
         };
         encoded.expect("encoding into a growing vector cannot fail")
     }

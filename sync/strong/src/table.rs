@@ -119,8 +119,8 @@ mod tests {
             let from = key(from);
             prop_assert!(table.after(Bound::Excluded(&from)).eq(map.range(after)));
             prop_assert_eq!(table.get(&from), map.get(&from));
-            let bytes = postcard::to_allocvec(&table).unwrap();
-            prop_assert_eq!(&bytes, &postcard::to_allocvec(&map).unwrap());
+            let bytes = postcard::to_vec(&table).unwrap();
+            prop_assert_eq!(&bytes, &postcard::to_vec(&map).unwrap());
             prop_assert_eq!(postcard::from_bytes::<Table<u8>>(&bytes).unwrap(), table);
         }
     }

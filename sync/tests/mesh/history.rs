@@ -233,8 +233,8 @@ fn a_namespace_says_for_how_long_and_zero_deletes_what_is_kept() {
     sim.run_for(secs(1));
     delete(&mut sim, 0, "notes/b");
     sim.run_for(secs(600));
-    for n in 0..3 {
-        assert!(!sim.nodes[n].disk.has_text(b"secret"), "node {n}");
+    for (n, node) in sim.nodes.iter().enumerate() {
+        assert!(!node.disk.has_text(b"secret"), "node {n}");
     }
     set(&mut sim, "notes", None);
     assert_eq!(sim.core(2).policies().policy("notes").history(), None);

@@ -8,7 +8,7 @@ fn load(bytes: &[u8]) -> Orswot<u32, u8> {
 fn edit(bytes: &[u8], change: impl FnOnce(&mut Orswot<u32, u8>)) -> Vec<u8> {
     let mut set = load(bytes);
     change(&mut set);
-    postcard::to_allocvec(&set).unwrap()
+    postcard::to_vec(&set).unwrap()
 }
 
 fn main() {

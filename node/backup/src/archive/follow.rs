@@ -405,7 +405,7 @@ impl FollowerShared {
         }
         if segment.has_gap || segment.records.is_some() || !segment.items.is_empty() {
             end.advance(archive, node)?;
-            let bytes = postcard::to_allocvec(segment)?;
+            let bytes = postcard::to_vec(segment)?;
             end.bytes += bytes.len();
             archive.put(&place.path(log.at_ms), archive.seal(bytes)?)?;
             end.next.number += 1;

@@ -180,7 +180,7 @@ impl Archive {
 
     /// Writes an object that writers read again. It must contain no names or values.
     pub(super) fn put_plain(&self, path: &str, value: &impl Serialize) -> Result<(), BackupError> {
-        self.put(path, compress(postcard::to_allocvec(value)?)?)
+        self.put(path, compress(postcard::to_vec(value)?)?)
     }
 
     /// Overwrites an object whose earlier states no restore needs.
@@ -189,7 +189,7 @@ impl Archive {
         path: &str,
         value: &impl Serialize,
     ) -> Result<(), BackupError> {
-        let mut bytes = compress(postcard::to_allocvec(value)?)?;
+        let mut bytes = compress(postcard::to_vec(value)?)?;
         bytes.extend(checksum(path, &bytes));
         self.storage.replace(path, &bytes)
     }

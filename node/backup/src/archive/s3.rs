@@ -108,8 +108,8 @@ impl BucketStorage {
             let page = self.client.send(&request)?.unwrap_or_default();
             let page = xml::listing(page.body()).map_err(|reason| self.client.not_s3(&reason))?;
             for object in page.contents {
-                let written = object.last_modified.unwrap_or_default();
-                let written: jiff::Timestamp = written.parse().map_err(BackupError::failed)?;
+                let written = object.last_modified;
+                let written = written.ok_or_else(|| self.client.not_s3("it lists no times"))?;
                 let name = object.key.strip_prefix(&folder);
                 let name =
                     name.filter(|it| *it > after && it.starts_with(prefix) && !it.contains('/'));

@@ -129,7 +129,7 @@ impl SnapshotScan<'_> {
         let manifest = SnapshotManifest {
             states: states.finish()?,
             chunks: chunks.finish()?,
-            head: archive.seal(postcard::to_allocvec(&head)?)?.into(),
+            head: archive.seal(postcard::to_vec(&head)?)?.into(),
         };
         report.segments = manifest.states.len() + manifest.chunks.len();
         let name = SnapshotName {
@@ -202,7 +202,7 @@ impl SnapshotScan<'_> {
                         wanted.insert(*content, item.key.clone());
                     }
                 }
-                let entry = postcard::to_allocvec(item)?;
+                let entry = postcard::to_vec(item)?;
                 report.state_bytes += entry.len();
                 states.add(entry, used.iter().map(|it| it.root))?;
             }
@@ -227,7 +227,7 @@ impl SnapshotScan<'_> {
                 .inspect(|_| bar.inc(content.bytes))
         })?;
         report.lacks.extend(lacks.into_iter().flatten());
-        Ok((report, postcard::to_allocvec(&seen)?))
+        Ok((report, postcard::to_vec(&seen)?))
     }
 }
 
@@ -312,11 +312,11 @@ impl<'a> SegmentWriter<'a> {
     fn flush(&mut self) -> Result<(), BackupError> {
         let (archive, entries, index) =
             (self.archive, take(&mut self.entries), take(&mut self.index));
-        let name = blake3::hash(&postcard::to_allocvec(&index)?).to_string();
+        let name = blake3::hash(&postcard::to_vec(&index)?).to_string();
         if !self.stored.contains(&name) {
             archive.put(
                 &format!("{SEGMENTS}/{name}"),
-                archive.seal(postcard::to_allocvec(&entries)?)?,
+                archive.seal(postcard::to_vec(&entries)?)?,
             )?;
         }
         archive.put_plain(&format!("{INDEXES}/{name}"), &index)?;

@@ -199,7 +199,7 @@ impl ArchiveWitness {
             random,
             ..last
         };
-        let positions = postcard::to_allocvec(&([last, next], store.healed_ms.max(used_ms)))?;
+        let positions = postcard::to_vec(&([last, next], store.healed_ms.max(used_ms)))?;
         if overwrite(&mut file, &positions).is_err() {
             return Ok(());
         }

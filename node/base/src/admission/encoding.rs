@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// Appends the version and the value to `bytes`.
 pub(super) fn append<T: Serialize>(mut bytes: Vec<u8>, version: u8, value: &T) -> Vec<u8> {
     bytes.push(version);
-    postcard::to_extend(value, bytes).expect("a vector takes any number of bytes")
+    postcard::serialize_with_flavor(value, bytes).expect("a vector takes any number of bytes")
 }
 
 /// Decodes a value. Returns `None` if the version differs or further bytes follow.

@@ -281,11 +281,15 @@ impl fmt::Display for Ticket {
         // as many tickets as possible.
         let bytes = match (names.is_empty(), others.is_empty()) {
             _ if self.is_ephemeral() => {
-                postcard::to_extend(&(self, names, others), vec![VERSION_EPHEMERAL])
+                postcard::serialize_with_flavor(&(self, names, others), vec![VERSION_EPHEMERAL])
             }
-            (true, true) => postcard::to_extend(self, vec![VERSION]),
-            (false, true) => postcard::to_extend(&(self, names), vec![VERSION_WITH_NAMES]),
-            (_, false) => postcard::to_extend(&(self, names, others), vec![VERSION_WITH_OTHERS]),
+            (true, true) => postcard::serialize_with_flavor(self, vec![VERSION]),
+            (false, true) => {
+                postcard::serialize_with_flavor(&(self, names), vec![VERSION_WITH_NAMES])
+            }
+            (_, false) => {
+                postcard::serialize_with_flavor(&(self, names, others), vec![VERSION_WITH_OTHERS])
+            }
         };
         let bytes = bytes.map(Zeroizing::new);
         let mut bytes = bytes.map_err(|_full| fmt::Error)?;

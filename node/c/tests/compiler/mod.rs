@@ -1,8 +1,10 @@
 //! Builds the C programs of the tests with the system's compiler.
 
-use std::env;
+use std::env::consts::{DLL_PREFIX, DLL_SUFFIX};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+use crate::artifacts::artifact;
 
 const FLAGS: [&str; 6] = [
     "-std=c99",
@@ -32,7 +34,8 @@ pub(crate) fn source(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
-/// Cargo puts the libraries beside the test.
+/// The folder of the C library.
 pub(crate) fn libraries() -> PathBuf {
-    env::current_exe().unwrap().parent().unwrap().into()
+    let library = artifact("meshwork-c", &format!("{DLL_PREFIX}meshwork_c{DLL_SUFFIX}"));
+    library.unwrap().parent().unwrap().into()
 }

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use meshwork_node::{BlockingMesh, Grant, Right, TicketTerms};
 use tempfile::TempDir;
 
+use crate::artifacts::artifact;
 use crate::compiler::{build, libraries, source};
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
@@ -129,7 +130,7 @@ impl Site {
             return None;
         }
 
-        let module = libraries().join("libmeshwork_python.so");
+        let module = artifact("meshwork-python", "libmeshwork_python.so").unwrap();
         std::os::unix::fs::symlink(module, self.path("meshwork.abi3.so")).unwrap();
         Some(())
     }

@@ -4,6 +4,8 @@
 #![cfg(target_os = "linux")]
 #![expect(clippy::unwrap_used, reason = "a test")]
 
+#[path = "../../../tests/artifacts/mod.rs"]
+mod artifacts;
 #[path = "../compiler/mod.rs"]
 mod compiler;
 mod host;

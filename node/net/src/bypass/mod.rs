@@ -225,7 +225,7 @@ impl BypassTask {
 }
 
 async fn greet(control: &mut Framed, greeting: Greeting) -> io::Result<()> {
-    let frame = postcard::to_allocvec(&greeting).map_err(io::Error::other)?;
+    let frame = postcard::to_vec(&greeting).map_err(io::Error::other)?;
     let sent = control.send(Kind::Hello, &frame).await;
     sent.map_err(io::Error::other)
 }

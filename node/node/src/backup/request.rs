@@ -49,7 +49,8 @@ const RESTORE_VERSION: u8 = 2;
 
 /// Encodes an answer or a part of a backup.
 pub fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_extend(value, vec![VERSION]).expect("encoding into a growing vector cannot fail")
+    postcard::serialize_with_flavor(value, vec![VERSION])
+        .expect("encoding into a growing vector cannot fail")
 }
 
 /// Decodes the result of [`encode`].
@@ -62,7 +63,7 @@ impl BackupRequest {
     /// Encodes the request for a node in another process.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![self.version()])
+        postcard::serialize_with_flavor(self, vec![self.version()])
             .expect("encoding into a growing vector cannot fail")
     }
 

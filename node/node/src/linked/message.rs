@@ -131,7 +131,7 @@ pub(super) struct LinkedItems(#[serde(with = "serde_bytes")] Vec<u8>);
 
 impl LinkedItems {
     pub(super) fn push(&mut self, item: &Item) {
-        let added = postcard::to_extend(item, std::mem::take(&mut self.0));
+        let added = postcard::serialize_with_flavor(item, std::mem::take(&mut self.0));
         self.0 = added.expect("encoding into a growing vector cannot fail");
     }
 

@@ -12,7 +12,7 @@ use meshwork_base::locked::Locked;
 use meshwork_base::wall_clock;
 use meshwork_crdt::{CausalContext, ReplicaId};
 use meshwork_sync::Key;
-use postcard::experimental::serialized_size;
+use postcard::serialized_size;
 use serde::{Deserialize, Serialize};
 
 /// The text is not a session token of this mesh.
@@ -274,7 +274,7 @@ impl ClientSession {
     /// Returns the token with which the client can continue on another node of the mesh.
     pub(crate) fn token(&self, mesh_key: &[u8; 32]) -> String {
         let record = self.0.lock().record(now_min());
-        let record = postcard::to_allocvec(&record).unwrap_or_default();
+        let record = postcard::to_vec(&record).unwrap_or_default();
         let token = [&[FORMAT][..], &sum(mesh_key, &record), &record].concat();
         BASE64URL_NOPAD.encode(&token)
     }

@@ -192,7 +192,7 @@ pub(super) fn steps_of(path: &str) -> Option<Vec<&str>> {
                 .map(|(_, after)| after)
         } else if let Some(name) = rest.strip_prefix('.') {
             let end = name.find(['.', '[']).unwrap_or(name.len());
-            Some(name.split_at(end).1).filter(|_| end > 0)
+            (end > 0).then_some(name.split_at(end).1)
         } else {
             let place = rest.strip_prefix('[').and_then(|it| it.split_once(']'));
             let is_place = |place: &str| {

@@ -160,7 +160,7 @@ impl LocalView {
     /// Returns the state of the mirror if it was determined a moment ago.
     pub(super) fn known_mirror(&self) -> Option<MirrorState> {
         let known = (*self.mirror.lock())?;
-        Some(known.1).filter(|_| known.0.elapsed() < MIRROR_AGAIN)
+        (known.0.elapsed() < MIRROR_AGAIN).then_some(known.1)
     }
 
     pub(super) fn note_mirror(&self, state: MirrorState) {

@@ -84,7 +84,7 @@ impl AskedQuery {
         } else {
             Vec::new()
         };
-        postcard::to_extend(&(self, scope), begin).expect("a request has known lengths")
+        postcard::serialize_with_flavor(&(self, scope), begin).expect("a request has known lengths")
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
@@ -121,7 +121,7 @@ impl SentState {
 
 /// Sends a message.
 pub(super) async fn send(sender: &mut ContentSender, message: &impl Serialize) -> io::Result<()> {
-    let message = postcard::to_allocvec(message).map_err(io::Error::other)?;
+    let message = postcard::to_vec(message).map_err(io::Error::other)?;
     send_bytes(sender, &message).await
 }
 
@@ -186,7 +186,7 @@ mod tests {
     use crate::query::error::SqlPlace;
 
     fn sent<T: Serialize + DeserializeOwned>(message: &T) -> T {
-        postcard::from_bytes(&postcard::to_allocvec(message).unwrap()).unwrap()
+        postcard::from_bytes(&postcard::to_vec(message).unwrap()).unwrap()
     }
 
     #[test]
@@ -214,7 +214,7 @@ mod tests {
             |asked: &AskedQuery| postcard::from_bytes::<AskedQuery>(&asked.encode()).ok();
         assert_eq!(earlier_release(&asked).as_ref(), Some(&asked));
         assert_eq!(
-            AskedQuery::decode(&postcard::to_allocvec(&asked).unwrap()).as_ref(),
+            AskedQuery::decode(&postcard::to_vec(&asked).unwrap()).as_ref(),
             Some(&asked)
         );
         asked.query.scope.within = Some(vec![b"ann/".into()]);

@@ -84,7 +84,7 @@ fn kept(
 fn unique(rows: &Rows, part: Range<usize>) -> BTreeMap<Vec<u8>, usize> {
     let mut places: BTreeMap<Vec<u8>, Option<usize>> = BTreeMap::new();
     for (at, row) in rows.iter().enumerate().take(part.end).skip(part.start) {
-        let row = postcard::to_allocvec(row).expect("cells have known lengths");
+        let row = postcard::to_vec(row).expect("cells have known lengths");
         let place = places.entry(row);
         place.and_modify(|place| *place = None).or_insert(Some(at));
     }

@@ -165,7 +165,8 @@ impl JobRecord {
 
 impl PackRecord {
     pub(super) fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![PACKED]).expect("encoding into a growing vector cannot fail")
+        postcard::serialize_with_flavor(self, vec![PACKED])
+            .expect("encoding into a growing vector cannot fail")
     }
 
     /// Returns the key of the pack among the ready jobs, whichever part it was in.

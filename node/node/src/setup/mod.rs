@@ -484,7 +484,7 @@ impl Member {
             credential: self.credential.encode(),
             seeds: self.seeds.clone().into_iter().collect(),
         };
-        let bytes = postcard::to_extend(&record, vec![RECORD_VERSION])
+        let bytes = postcard::serialize_with_flavor(&record, vec![RECORD_VERSION])
             .expect("encoding into a growing vector cannot fail");
         // This file is written last, because it turns the folder into that of a member.
         let file = DataFiles::of(folder)?.file(file::MEMBER);

@@ -16,7 +16,8 @@ pub const VERSION: u8 = 1;
 
 #[doc(hidden)]
 pub fn encode(record: &impl Serialize) -> Vec<u8> {
-    postcard::to_extend(record, vec![VERSION]).expect("encoding into a growing vector cannot fail")
+    postcard::serialize_with_flavor(record, vec![VERSION])
+        .expect("encoding into a growing vector cannot fail")
 }
 
 /// Decodes a record, or returns `None` if another release has written it.

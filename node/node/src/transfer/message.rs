@@ -249,7 +249,7 @@ pub(crate) fn relayed_name(from: NodeId, token: UploadToken) -> Vec<u8> {
 }
 
 fn encode(message: &impl Serialize) -> Vec<u8> {
-    postcard::to_allocvec(message).expect("lists and bytes have known lengths")
+    postcard::to_vec(message).expect("lists and bytes have known lengths")
 }
 
 fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, MalformedContent> {

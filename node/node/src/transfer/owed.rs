@@ -145,7 +145,7 @@ const fn place_of(written: &WrittenReference) -> ([u8; 32], ReferenceId) {
 /// Each line begins with its separator, so that a torn line hides no later line.
 fn lines_of(references: &[WrittenReference]) -> Vec<u8> {
     let lines = references.iter().flat_map(|written| {
-        let bytes = postcard::to_allocvec(written).expect("keys have known lengths");
+        let bytes = postcard::to_vec(written).expect("keys have known lengths");
         format!("\n{}", BASE64.encode(&bytes)).into_bytes()
     });
     lines.collect()

@@ -58,7 +58,8 @@ pub fn is_directory_frame(frame: &[u8]) -> bool {
 
 impl DirectoryFrame {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![FRAME_VERSION]).expect("its fields have known lengths")
+        postcard::serialize_with_flavor(self, vec![FRAME_VERSION])
+            .expect("its fields have known lengths")
     }
 
     pub(crate) fn decode(frame: &[u8]) -> Result<Self, RejectDirectory> {

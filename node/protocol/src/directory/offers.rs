@@ -37,7 +37,7 @@ const RECORD: &[u8] = b"offered/";
 
 impl OfferedContent {
     fn encode(&self) -> Vec<u8> {
-        postcard::to_allocvec(self).expect("its fields have known lengths")
+        postcard::to_vec(self).expect("its fields have known lengths")
     }
 }
 

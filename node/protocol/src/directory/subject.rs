@@ -43,7 +43,7 @@ impl Subject {
     }
 
     pub(super) fn record_key(&self) -> RecordKey {
-        let encoded = postcard::to_allocvec(self).expect("its fields have known lengths");
+        let encoded = postcard::to_vec(self).expect("its fields have known lengths");
         RecordKey::from_bytes(blake3::derive_key(CONTEXT, &encoded))
     }
 

@@ -263,7 +263,7 @@ pub(super) fn shown_token(class: RouteClass, headers: &HeaderMap) -> Option<Cow<
         return core::str::from_utf8(token).ok().map(Cow::Borrowed);
     }
     // WebDAV clients can only ask their users for a name and a password.
-    let shown = Some(shown).filter(|_| class == RouteClass::WebDav);
+    let shown = (class == RouteClass::WebDav).then_some(shown);
     password(shown?).map(Cow::Owned)
 }
 
@@ -299,7 +299,8 @@ const SCHEME: &[u8] = b"Bearer ";
 /// password. The name does not matter otherwise.
 fn password(authorization: &[u8]) -> Option<String> {
     let (scheme, encoded) = authorization.split_at_checked(BASIC.len())?;
-    let encoded = Some(encoded.trim_ascii()).filter(|_| scheme.eq_ignore_ascii_case(BASIC))?;
+    let is_basic = scheme.eq_ignore_ascii_case(BASIC);
+    let encoded = is_basic.then_some(encoded.trim_ascii())?;
     let pair = String::from_utf8(BASE64.decode(encoded).ok()?).ok()?;
     let (name, password) = pair.split_once(':')?;
     let shown = if password.is_empty() { name } else { password };

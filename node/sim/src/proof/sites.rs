@@ -308,7 +308,7 @@ impl SiteRun {
             for (value, fate) in &known.values {
                 let best = all.values.entry(*value).or_insert(*fate);
                 *best = (*best).max(*fate);
-                rumoured.extend(Some(*value).filter(|_| *fate == Fate::Rumoured));
+                rumoured.extend((*fate == Fate::Rumoured).then_some(*value));
             }
         }
         let live = BTreeSet::from_iter(

@@ -104,7 +104,7 @@ pub(super) fn run_leaf(
         confirmed: 0,
     };
     runtime.spawn(async move {
-        for attempt in number as usize.. {
+        for attempt in number as usize..usize::MAX {
             if let Ok(Some((socket, channel))) =
                 timeout(Duration::from_secs(15), leaf.connect(attempt)).await
             {

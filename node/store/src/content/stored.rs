@@ -476,7 +476,7 @@ pub(super) fn forget_damage(damaged: &DamagedContents, id: ContentId) {
 /// Encodes the map of a partial file: a version, and the ranges of its groups.
 fn encode_map(present: &GroupRanges) -> Vec<u8> {
     let ranges = Vec::from_iter(present.iter().map(|range| (range.start, range.end)));
-    let bytes = postcard::to_extend(&ranges, vec![MAP_VERSION]);
+    let bytes = postcard::serialize_with_flavor(&ranges, vec![MAP_VERSION]);
     bytes.expect("a vector takes any number of bytes")
 }
 

@@ -223,7 +223,7 @@ impl DataKey {
             derivation,
             encrypted,
         };
-        let mut bytes = postcard::to_allocvec(&wrapped).map_err(io::Error::other)?;
+        let mut bytes = postcard::to_vec(&wrapped).map_err(io::Error::other)?;
         bytes.extend(xxh3_64(&bytes).to_le_bytes());
         write_atomically(path, &bytes)
     }

@@ -243,7 +243,7 @@ fn a_folder_of_the_first_release_is_here_also_after_chown() {
         let file = (marker.ino(), born, device);
         let changed = (witness.ctime(), witness.ctime_nsec());
         let written = (generation, file, changed, None::<u64>);
-        fs::write(path("marker"), postcard::to_allocvec(&written).unwrap()).unwrap();
+        fs::write(path("marker"), postcard::to_vec(&written).unwrap()).unwrap();
     }
     shell(
         "chown -R \"$(id -u)\" \"$F\"; chmod -R g+r \"$F\"",

@@ -51,7 +51,7 @@ impl Sample {
     /// If the type refuses all texts or bytes that the generator offers.
     pub fn of<T: Serialize + Deserialize<'static>>(mut self) -> Self {
         for (label, value) in self.generator.values::<T>() {
-            let bytes = postcard::to_allocvec(&value).expect("a decoded value can be encoded");
+            let bytes = postcard::to_vec(&value).expect("a decoded value can be encoded");
             self = self.bytes(&label, &bytes);
         }
         self

@@ -22,11 +22,10 @@ pub(super) fn start(client: &str, site: &Site) -> Result<Runner, &'static str> {
         "leaf" | "c-leaf" => [folder, granted(&["invite", "--leaf"])],
         _ => [url, granted(&["token", "create", client])],
     };
-    let library = |name| {
-        let built = std::env::current_exe().unwrap().with_file_name(name);
-        built.canonicalize().or(Err(
-            "its library, which the tests of the whole workspace build",
-        ))
+    let library = |binding| {
+        let file = format!("libmeshwork_{binding}.so");
+        let built = crate::artifacts::artifact(&format!("meshwork-{binding}"), &file);
+        built.ok_or("its library, which the tests of the whole workspace build")
     };
     let (mut command, tool) = match client {
         "rust" => return Ok(rust::member(&place, &secret)),
@@ -36,26 +35,23 @@ pub(super) fn start(client: &str, site: &Site) -> Result<Runner, &'static str> {
             let mut cc = Command::new("cc");
             cc.args(["-Wall", "-Werror", "-I../../../c/include", "runner.c", "-o"])
                 .arg(&program);
-            cc.arg(library("libmeshwork_c.so")?).current_dir(HERE);
+            cc.arg(library("c")?).current_dir(HERE);
             assert!(cc.status().or(Err("cc"))?.success());
             (Command::new(program), "cc")
         }
         "js" | "replica" => {
-            let probe = Command::new("node")
-                .args(["--experimental-websocket", "-v"])
-                .output();
-            if !probe.is_ok_and(|it| it.status.success()) {
-                return Err("Node.js 20.10");
+            if !crate::javascript::is_node_recent() {
+                return Err("Node.js 26");
             }
             let mut node = crate::javascript::node_to_kill();
-            node.args(["--experimental-websocket", "--no-warnings", "runner.mjs"])
+            node.args(["--no-warnings", "runner.mjs"])
                 .env("KEEP", prefixes.join(" "));
             (node, "node")
         }
         _ => {
             if client == "python" {
                 let module = scratch.join("meshwork.abi3.so");
-                std::os::unix::fs::symlink(library("libmeshwork_python.so")?, module).unwrap();
+                std::os::unix::fs::symlink(library("python")?, module).unwrap();
             }
             let mut python = Command::new("python3");
             python

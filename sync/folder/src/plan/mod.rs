@@ -105,7 +105,7 @@ impl FolderView<'_> {
         if !is_whole {
             *changed = Planner::new(self, Some(changed)).differing(changed);
         }
-        let mut planner = Planner::new(self, Some(&*changed).filter(|_| !is_whole));
+        let mut planner = Planner::new(self, (!is_whole).then_some(&*changed));
         planner.has_room = has_room;
         planner.compare();
         let age = planner.judge(past);

@@ -58,7 +58,8 @@ impl SearchPlace {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, Vec::new()).expect("encoding into a growing vector cannot fail")
+        postcard::serialize_with_flavor(self, Vec::new())
+            .expect("encoding into a growing vector cannot fail")
     }
 }
 
@@ -78,7 +79,7 @@ impl From<StoredCursor> for String {
 
 impl fmt::Display for BatchReceipt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bytes = postcard::to_extend(self, Vec::new()).or(Err(fmt::Error))?;
+        let bytes = postcard::serialize_with_flavor(self, Vec::new()).or(Err(fmt::Error))?;
         f.write_str(&BASE64URL_NOPAD.encode(&bytes))
     }
 }

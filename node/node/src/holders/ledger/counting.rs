@@ -46,7 +46,7 @@ const NOTE_VERSION: u8 = 1;
 
 impl CacheNote {
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![NOTE_VERSION]).unwrap_or_default()
+        postcard::serialize_with_flavor(self, vec![NOTE_VERSION]).unwrap_or_default()
     }
 
     /// Decodes a note. A damaged one is empty.

@@ -72,7 +72,7 @@ impl LeafBook {
         };
         let write = RecordWrite {
             record,
-            path: Some(path).filter(|_| whole != Some(Op::Delete)),
+            path: (whole != Some(Op::Delete)).then_some(path),
             whole,
             update: RecordUpdate::of_merge_patch(fields.as_bytes()).expect("it is a small object"),
             replaces: BTreeSet::new(),

@@ -73,7 +73,7 @@ impl UnfinishedUploads {
     /// Begins the upload of a file, or continues the upload with this name. This blocks.
     pub fn receive(&self, key: Key, name: Option<&[u8]>) -> Result<NewContent, StoreContent> {
         let (store, files) = (&self.store, self.store.files_of(name)?);
-        let mut record = postcard::to_allocvec(&key).map_err(io::Error::other)?;
+        let mut record = postcard::to_vec(&key).map_err(io::Error::other)?;
         let running = self.begin(key, files.path())?;
         if name.is_some() {
             if let Some(cipher) = &store.cipher {
