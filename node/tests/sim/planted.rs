@@ -24,7 +24,7 @@ const FOUND_BY: [(Bug, u64); 34] = [
     (Bug::NewWordsToAll, 29),
     (Bug::AckCountedTwice, 28),
     (Bug::StandInVotes, 176),
-    (Bug::LateAnswerTaken, 28),
+    (Bug::LateAnswerTaken, 40),
     (Bug::AwayForgotten, 3),
     (Bug::ReplicaIdReused, 3),
     (Bug::LostJournalUnnoticed, 26),
@@ -52,7 +52,8 @@ const FOUND_BY: [(Bug, u64); 34] = [
 
 /// Bugs that take hundreds of seeds. The tests of the engine, or those of one fault here and in
 /// [`files`](crate::files), prove that they are detected.
-const TOO_RARE: [Bug; 9] = [
+const TOO_RARE: [Bug; 10] = [
+    Bug::CopyDroppedEarly,
     Bug::GapCovered,
     Bug::OldCopyBelieved,
     Bug::DisplacedCounts,
@@ -115,18 +116,30 @@ fn every_planted_bug_is_found() {
     }
 }
 
-#[test]
-#[ignore = "long"]
-fn counts_that_come_again_after_a_recovery_are_found() {
+/// Asserts that a seed with only these kinds of faults fails with a bug, and passes without it.
+fn assert_found(bug: Bug, kinds: &[FaultKind], mut seeds: std::ops::Range<u64>) {
     let fails = |seed, bug| {
-        let lasts = Duration::from_secs(120);
-        let plan = Plan::of_seed(seed, 5, lasts, &[FaultKind::LostVoters]);
+        let plan = Plan::of_seed(seed, 5, Duration::from_secs(120), kinds);
         let ran = Plan { bug, ..plan }.run(None, Keep::Timeline);
         ran.violation.is_some()
     };
-    let found = (2..12).find(|seed| fails(*seed, Some(Bug::RecoveryCountsAgain)));
-    let seed = found.expect("one of ten seeds finds the bug");
+
+    let found = seeds.find(|seed| fails(*seed, Some(bug)));
+    let seed = found.expect("one of the seeds finds the bug");
     assert!(!fails(seed, None), "seed {seed} is good without the bug");
+}
+
+#[test]
+#[ignore = "long"]
+fn counts_that_come_again_after_a_recovery_are_found() {
+    assert_found(Bug::RecoveryCountsAgain, &[FaultKind::LostVoters], 2..12);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_copy_that_is_dropped_before_all_replicas_have_it_is_found() {
+    let kinds = [FaultKind::Join, FaultKind::Leave];
+    assert_found(Bug::CopyDroppedEarly, &kinds, 1..30);
 }
 
 /// A calm run suffices, because the leader fails after the load.
