@@ -39,14 +39,14 @@ fn measure(process: u32, figure: fn(&Process) -> u64) -> Option<u64> {
 
 /// Returns the number of the interface with this address, or 0, which lets the system choose.
 pub fn interface_of(address: Ipv6Addr) -> u32 {
-    let mut interfaces = netdev::get_interfaces().into_iter();
+    let mut interfaces = netdev::interfaces();
     let found = interfaces.find(|it| it.ipv6.iter().any(|net| net.addr() == address));
     found.map_or(0, |interface| interface.index)
 }
 
 /// Returns the default gateway of this machine.
 pub fn default_gateway() -> Option<Ipv4Addr> {
-    netdev::get_default_gateway().ok()?.ipv4.first().copied()
+    netdev::default_gateway().ok()?.ipv4.first().copied()
 }
 
 /// Returns the name of a file for a namespace. A `+` precedes each capital letter, because the disk
