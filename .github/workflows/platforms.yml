@@ -27,6 +27,9 @@ jobs:
         with:
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - run: rustup toolchain install 1.100 nightly --profile default --no-self-update && rustup default 1.100
       - name: Make room, and fetch the lists of packages and the editing histories
         working-directory: ${{ runner.temp }}
@@ -72,6 +75,9 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.13"
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - run: rustup toolchain install 1.100 --profile minimal --no-self-update && rustup default 1.100
       - run: cargo build --locked --release -p meshwork ${{ runner.os == 'macOS' && '-p meshwork-python -p meshwork-laws' || '' }}
       - run: cargo build --locked --release -p meshwork-leaf --example door_sensor
