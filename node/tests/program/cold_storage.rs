@@ -244,6 +244,14 @@ fn a_folder_sends_no_confirmed_photo_again_while_the_cold_storage_sleeps() {
     });
     desk.wait();
 
+    // The headroom is only two photos, and evictions need the cold storage.
+    eventually("the server has ended its fetches and evictions", || {
+        let cloud = &sites["cloud"];
+        let bytes = |kind| metric(cloud, &format!("meshwork_files_bytes{{kind=\"{kind}\"}}"));
+        let counted = bytes("kept") + bytes("cached");
+        (counted <= 144 * MIB && held_bytes(cloud) <= counted + MIB).then_some(())
+    });
+
     sites.get_mut("nas").unwrap().stop();
     desk.site.stop();
     start("laptop", &mut desk.site);
