@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use meshwork::sim::World;
 use meshwork::sim::internals::AccessLine;
+use meshwork::sim::{Fault, World};
 
 use super::{on, run, secs, start_all};
 
@@ -75,6 +75,30 @@ fn a_lock_outlasts_a_long_put_and_backup_at_64_kbit() {
             let mut backup = mesh.backup_strong().await.unwrap();
             while backup.next().await.unwrap().is_some() {}
             lock.release().await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn a_distant_voter_completes_the_majority_while_a_connected_voter_hangs() {
+    // An answer from this voter takes longer than the election timeout of a local network.
+    const LINE: AccessLine = AccessLine::new(Duration::from_millis(1_200), [10_000, 10_000]);
+
+    for machine in [0, 1] {
+        run(1, 3, move |world| async move {
+            start(&world, &[2], LINE).await;
+            let bank = world.mesh(1 - machine).unwrap().strong("bank").unwrap();
+            bank.put("ann", "0").await.unwrap();
+
+            let lasts = secs(100);
+            world.inflict(Fault::StalledDisk { machine, lasts });
+
+            let begun = world.now();
+            while world.now() - begun < secs(60) {
+                let may_fail = world.now() - begun < secs(10);
+                let put = bank.put("ann", "1").await;
+                assert!(put.is_ok() || may_fail, "{put:?} while n{machine} hangs");
+            }
         });
     }
 }

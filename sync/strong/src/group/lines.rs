@@ -28,9 +28,24 @@ impl Group {
 
     /// Returns the links for which a commit or an election waits.
     pub(crate) fn majority_flow(&self) -> LinkFlow {
+        self.flows.majority(self.voter_nodes()).unwrap_or_default()
+    }
+
+    /// Returns the round trip to the nearest majority with one voter to spare, or to all connected
+    /// voters if none is left to spare.
+    fn round_trip_with_spare(&self) -> Duration {
+        let connected = self.voter_nodes().filter_map(|it| self.flows.0.get(it));
+        let mut round_trips = Vec::from_iter(connected.map(|flow| flow.round_trip));
+        round_trips.sort();
+
+        let majority = self.log().config().voters.len() / 2 + 1;
+        round_trips.truncate(majority + 1);
+        round_trips.pop().unwrap_or_default()
+    }
+
+    fn voter_nodes(&self) -> impl Iterator<Item = &NodeId> {
         let config = self.log().config();
-        let voters = config.voters.iter().filter_map(|id| config.nodes.get(id));
-        self.flows.majority(voters).unwrap_or_default()
+        config.voters.iter().filter_map(|id| config.nodes.get(id))
     }
 
     /// Returns the eligible voter with the longest log. Among equal logs, the nearest voter wins,
@@ -57,7 +72,10 @@ impl Group {
         let (least, flow) = (tick(&self.config), self.majority_flow());
         let is_held_up = flow.round_trip >= LinkFlow::LOCAL && now < flow.busy_at() + least;
         let factor = if is_held_up { 3 } else { 1 };
-        let wanted = (flow.round_trip * 2 / 5).max(self.tick_for_votes());
+
+        // A near voter stays connected while it hangs, and until its link times out. With its round
+        // trip, each new leader would step down before a distant voter can answer.
+        let wanted = (self.round_trip_with_spare() * 2 / 5).max(self.tick_for_votes());
         wanted.clamp(least * factor, least * 8)
     }
 
