@@ -24,6 +24,22 @@ fn meshes_keep_their_promises_under_faults() {
     }
 }
 
+/// The first transfer of this run writes its ordinary key some seconds after the end of the load.
+#[test]
+#[ignore = "long"]
+fn the_final_checks_wait_for_running_transfers() {
+    let whole = Plan::of_seed(
+        238_188_772,
+        3,
+        Duration::from_secs(120),
+        &[FaultKind::Crash],
+    );
+    let mut plan = whole.keeping(&[0, 1, 2]);
+    plan.lasts = Duration::from_secs(30);
+
+    assert_eq!(plan.run(None, Keep::Timeline).violation, None);
+}
+
 #[test]
 fn a_plan_keeps_only_the_faults_that_are_named() {
     let plan = plan(5);

@@ -329,7 +329,7 @@ impl Plan {
         let archive = self.has_fire().then(|| world.begin_archive());
         world.plan(&self.faults);
         self.report_full_disks(world.now(), &judges.oracle);
-        let beside = self.begin_beside(world).await;
+        let beside = self.begin_beside(world, &open).await;
 
         let workload =
             Workload::new(self.seed, self.mix(), Rc::clone(&judges.oracle)).without_levels();
@@ -342,12 +342,7 @@ impl Plan {
                 session = session.with_history(Rc::clone(history));
             }
             let client = Reach::client(world, node);
-            open.set(open.get() + 1);
-            let open = Rc::clone(&open);
-            world.spawn(async move {
-                session.run(&client).await;
-                open.set(open.get() - 1);
-            });
+            world.spawn_client(&open, async move { session.run(&client).await });
         }
         self.spawn_strong(world, &strong, &open);
         world.plug_in(self.on_battery());
@@ -447,13 +442,11 @@ impl Plan {
     async fn begin_leaves(&self, world: &World, open: &Rc<Cell<u32>>) -> Option<LeafRun> {
         // The simulator lowers only the protocol of members, and not the service for leaves.
         (self.seed % 16 == 15 && !self.upgrades()).then_some(())?;
-        world
-            .run_leaves(self.seed, self.lasts, Rc::clone(open))
-            .await
+        world.run_leaves(self.seed, self.lasts, open).await
     }
 
     /// Starts the additional clients of some seeds.
-    async fn begin_beside(&self, world: &World) -> BesideLoad {
+    async fn begin_beside(&self, world: &World, open: &Rc<Cell<u32>>) -> BesideLoad {
         if self.seed.is_multiple_of(3) {
             for machine in (0..self.nodes).rev().take(2) {
                 world.begin_to_keep(machine).await;
@@ -483,7 +476,7 @@ impl Plan {
             files,
             jobs: (is_usual && seed % 4 == 3).then(|| world.work_on_jobs(seed, lasts)),
             sagas: (is_usual && seed % 4 == 2).then(|| world.run_sagas(seed, lasts)),
-            transfers: (is_usual && seed % 8 == 4).then(|| world.run_transfers(seed, lasts)),
+            transfers: (is_usual && seed % 8 == 4).then(|| world.run_transfers(seed, lasts, open)),
         }
     }
 
@@ -509,12 +502,7 @@ impl Plan {
             let mut session = workload.session(client);
             let node = usize::try_from(client).unwrap_or(0) % self.nodes.max(1);
             let host = Reach::new(world, node);
-            open.set(open.get() + 1);
-            let open = Rc::clone(open);
-            world.spawn(async move {
-                session.run(&host).await;
-                open.set(open.get() - 1);
-            });
+            world.spawn_client(open, async move { session.run(&host).await });
         }
     }
 
@@ -576,6 +564,21 @@ impl Plan {
 }
 
 impl World {
+    /// Starts a client of the load, and counts it in `open` until it ends.
+    pub(super) fn spawn_client(
+        &self,
+        open: &Rc<Cell<u32>>,
+        client: impl Future<Output = ()> + 'static,
+    ) {
+        open.set(open.get() + 1);
+
+        let open = Rc::clone(open);
+        self.spawn(async move {
+            client.await;
+            open.set(open.get() - 1);
+        });
+    }
+
     fn begin_on_battery(&self, on_battery: &[(usize, Duration)]) {
         for (machine, _) in on_battery {
             self.set_battery(*machine, Battery::InUse);

@@ -1,7 +1,7 @@
 //! Transactions under faults. Coins move from a vault, which is a strong key, to a till outside the
 //! mesh, and an ordinary key counts them. At the end, no coin is lost or duplicated.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -95,14 +95,20 @@ async fn coins_of(mesh: &Mesh) -> Option<i128> {
 
 impl World {
     /// Starts a client that begins transfers through changing machines, and runners on two
-    /// machines.
-    pub(super) fn run_transfers(&self, seed: u64, lasts: Duration) -> Rc<TransferBook> {
+    /// machines. `open` counts them until they end, because a running transfer writes an ordinary
+    /// key, which the final checks compare between the nodes.
+    pub(super) fn run_transfers(
+        &self,
+        seed: u64,
+        lasts: Duration,
+        open: &Rc<Cell<u32>>,
+    ) -> Rc<TransferBook> {
         let book = Rc::new(TransferBook::default());
         let until = self.now() + lasts;
         for stream in 0..3 {
             let (world, known) = (self.clone(), Rc::clone(&book));
             let mut rng = random_stream(seed, 110 + stream);
-            self.spawn(async move {
+            self.spawn_client(open, async move {
                 while world.now() < until {
                     world.sleep(rng.random_range(secs(0)..secs(4))).await;
                     let machine = match stream {

@@ -105,7 +105,7 @@ impl World {
         &self,
         seed: u64,
         lasts: Duration,
-        open: Rc<Cell<u32>>,
+        open: &Rc<Cell<u32>>,
     ) -> Option<LeafRun> {
         let allowance = Some(Allowance {
             changes_per_second: 3,
@@ -139,8 +139,7 @@ impl World {
             book: Rc::clone(&book),
             devices,
         };
-        open.set(open.get() + 1);
-        self.spawn(async move {
+        self.spawn_client(open, async move {
             let mut devices: Vec<_> = (0..4)
                 .map(|number| book.new_device(number, HONEST))
                 .collect();
@@ -154,7 +153,6 @@ impl World {
                 book.attack(until),
                 book.write_records_on_members(until)
             );
-            open.set(open.get() - 1);
             drop(done.send((devices, namesakes)));
         });
         Some(run)
