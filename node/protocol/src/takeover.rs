@@ -148,7 +148,7 @@ impl Takeover {
     }
 
     fn encode(&self) -> Vec<u8> {
-        postcard::serialize_with_flavor(self, Vec::new()).expect("a vector can grow")
+        postcard::to_vec(self).expect("a vector can grow")
     }
 }
 

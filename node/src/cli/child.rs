@@ -125,7 +125,16 @@ impl Running {
 
     /// Ends the command and all processes that it started. Those that still run after `grace` are
     /// killed.
-    pub(crate) fn end(self, grace: Duration, beside: &[u32]) -> Result<ExitCode, Failure> {
+    pub(crate) fn end(self, grace: Duration, beside: &[u32]) -> Result<(), Failure> {
+        self.end_with_code(grace, beside).map(drop)
+    }
+
+    /// Does the same as [`Self::end`], and returns the exit code of the command.
+    pub(crate) fn end_with_code(
+        self,
+        grace: Duration,
+        beside: &[u32],
+    ) -> Result<ExitCode, Failure> {
         self.terminate();
         let killed_at = Instant::now() + grace;
         while !keeper::has_ended(self.keeper()) {

@@ -130,7 +130,7 @@ impl Held {
         let mut asked = false;
         loop {
             match self.next() {
-                News::Ended if asked => return running.end(GRACE, &[]),
+                News::Ended if asked => return running.end_with_code(GRACE, &[]),
                 News::Ended => {
                     let code = running.finish(&[]);
                     self.await_resumption();
@@ -144,7 +144,7 @@ impl Held {
                     output::person("ending the command; press Ctrl-C again to kill it");
                 }
                 News::Lost(why) => {
-                    let _exit = running.end(GRACE, &[])?;
+                    running.end(GRACE, &[])?;
                     return Err(lost(&format!("{why}. The command was stopped")));
                 }
                 News::Granted { .. } | News::Failed(_) | News::Alive | News::Interrupted(_) => {}

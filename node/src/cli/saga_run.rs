@@ -249,7 +249,7 @@ impl SagaRunner<'_> {
         let late: Vec<String> = late.map(|(name, _)| name.clone()).collect();
         for name in late {
             if let Some(SagaCommandRun { running, step, .. }) = self.commands.remove(&name) {
-                let _exit = running.end(GRACE, &self.keepers())?;
+                running.end(GRACE, &self.keepers())?;
                 let problem = "the command took too long and was stopped";
                 self.report(&step, "unclear", problem)?;
             }
@@ -297,7 +297,7 @@ impl SagaRunner<'_> {
             command.running.terminate();
         }
         while let Some((_, command)) = self.commands.pop_first() {
-            let _exit = command.running.end(GRACE, &self.keepers())?;
+            command.running.end(GRACE, &self.keepers())?;
         }
         if let Some(steps) = self.steps.take() {
             self.is_asked |= steps.close(&self.news, |late| matches!(late, SagaNews::Asked));

@@ -211,7 +211,7 @@ impl Work<'_> {
                     );
                 }
                 Ok(WorkNews::Gone | WorkNews::Failed(_)) | Err(_) => {
-                    let _exit = running.end(GRACE, &[])?;
+                    running.end(GRACE, &[])?;
                     let job = job.job;
                     output::person(format_args!("job {job} was lost; another worker gets it"));
                     return Ok(match after {

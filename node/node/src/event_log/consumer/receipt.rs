@@ -58,8 +58,7 @@ impl SearchPlace {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        postcard::serialize_with_flavor(self, Vec::new())
-            .expect("encoding into a growing vector cannot fail")
+        postcard::to_vec(self).expect("encoding into a growing vector cannot fail")
     }
 }
 
@@ -79,7 +78,7 @@ impl From<StoredCursor> for String {
 
 impl fmt::Display for BatchReceipt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bytes = postcard::serialize_with_flavor(self, Vec::new()).or(Err(fmt::Error))?;
+        let bytes = postcard::to_vec(self).or(Err(fmt::Error))?;
         f.write_str(&BASE64URL_NOPAD.encode(&bytes))
     }
 }
