@@ -13,7 +13,7 @@ use crate::{at, secs, start_all};
 
 /// The seeds that find each bug, if the first seed does not. Other seeds may do so after a change
 /// of the code. The test then looks for them, and names them.
-const FOUND_BY: [(Bug, u64); 34] = [
+const FOUND_BY: [(Bug, u64); 35] = [
     (Bug::AckBeforeDurable, 2),
     (Bug::ReadBeforeDurable, 2),
     (Bug::FullDiskForgets, 2),
@@ -41,6 +41,7 @@ const FOUND_BY: [(Bug, u64); 34] = [
     (Bug::DamageTakenForAbsence, 55),
     (Bug::DeadNotProbed, 10),
     (Bug::StrongReadUnasked, 3),
+    (Bug::StrongRetryApplied, 2),
     (Bug::JobTakenUnasked, 7),
     (Bug::PackDeletedEarly, 3),
     (Bug::SagaTakenUnasked, 2),
