@@ -4,11 +4,10 @@
 #[path = "../../tests/artifacts/mod.rs"]
 mod artifacts;
 
-use std::env::consts::{DLL_PREFIX, DLL_SUFFIX};
 use std::path::Path;
 use std::process::Command;
 
-use artifacts::artifact;
+use artifacts::{artifact, profile_folder};
 
 #[test]
 fn a_leaf_in_python_has_all_calls_and_leaves_its_process_intact() {
@@ -28,14 +27,13 @@ fn run(file: &str) {
     }
 
     // The build folder may also hold the program of an earlier release.
-    let test = std::env::current_exe().unwrap();
-    let program = test.ancestors().nth(5).unwrap().join("meshwork");
+    let program = profile_folder().unwrap().join("meshwork");
     if !program.exists() {
         return eprintln!("SKIPPED: the Python leaf needs the program, so test with --workspace");
     }
 
     let package = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("python-leaf");
-    let library = artifact("meshwork-c", &format!("{DLL_PREFIX}meshwork_c{DLL_SUFFIX}")).unwrap();
+    let library = artifact("meshwork-c").unwrap();
     let ran = Command::new("python3")
         .arg(package.join("tests").join(file))
         .env("MESHWORK", program)

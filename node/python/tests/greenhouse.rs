@@ -41,9 +41,7 @@ fn run(interpreter: &mut Command, script: &str) {
     if !python(&["-c", is_known]).is_ok_and(|ran| ran.status.success()) {
         return eprintln!("SKIPPED: programs in Python need Python 3.9 or later");
     }
-    let name = |ending| format!("{}meshwork_python{ending}", std::env::consts::DLL_PREFIX);
-    let module =
-        artifacts::artifact("meshwork-python", &name(std::env::consts::DLL_SUFFIX)).unwrap();
+    let module = artifacts::artifact("meshwork-python").unwrap();
     let scratch = tempfile::tempdir().unwrap();
     std::fs::copy(module, scratch.path().join("meshwork.abi3.so")).unwrap();
     let ran = interpreter

@@ -1,6 +1,5 @@
 //! Builds the C programs of the tests with the system's compiler.
 
-use std::env::consts::{DLL_PREFIX, DLL_SUFFIX};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -36,6 +35,6 @@ pub(crate) fn source(path: &str) -> PathBuf {
 
 /// The folder of the C library.
 pub(crate) fn libraries() -> PathBuf {
-    let library = artifact("meshwork-c", &format!("{DLL_PREFIX}meshwork_c{DLL_SUFFIX}"));
+    let library = artifact("meshwork-c");
     library.unwrap().parent().unwrap().into()
 }

@@ -130,7 +130,7 @@ impl Site {
             return None;
         }
 
-        let module = artifact("meshwork-python", "libmeshwork_python.so").unwrap();
+        let module = artifact("meshwork-python").unwrap();
         std::os::unix::fs::symlink(module, self.path("meshwork.abi3.so")).unwrap();
         Some(())
     }

@@ -23,8 +23,7 @@ pub(super) fn start(client: &str, site: &Site) -> Result<Runner, &'static str> {
         _ => [url, granted(&["token", "create", client])],
     };
     let library = |binding| {
-        let file = format!("libmeshwork_{binding}.so");
-        let built = crate::artifacts::artifact(&format!("meshwork-{binding}"), &file);
+        let built = crate::artifacts::artifact(&format!("meshwork-{binding}"));
         built.ok_or("its library, which the tests of the whole workspace build")
     };
     let (mut command, tool) = match client {
