@@ -35,16 +35,13 @@ impl Node {
         }
     }
 
-    /// Returns the round trip to a voter, for a bid.
+    /// Returns the round trip of the connection to a voter, once it has been measured.
     ///
-    /// Two members may not probe each other for long, and then keep the late answers of a past
-    /// fault as their distance. Each would take the leadership from the other again and again. Their
-    /// connection keeps measuring, so it corrects the probes.
+    /// The distances of the membership protocol do not suit a bid. Two members may not probe each
+    /// other for long, and voters with outdated distances take the leadership from each other.
     fn distance_to_voter(&self, id: NodeId) -> Option<Duration> {
-        let of_connection = self.replication.flow(id).round_trip;
-        let of_connection = Some(of_connection).filter(|it| !it.is_zero());
-        let of_probes = self.membership.distance(id);
-        of_connection.into_iter().chain(of_probes).min()
+        let round_trip = self.replication.flow(id).round_trip;
+        Some(round_trip).filter(|it| !it.is_zero())
     }
 
     /// Informs the strong group of the zones and bids of the members.

@@ -77,10 +77,13 @@ fn a_leader_that_died_in_its_sleep_is_replaced_without_a_request() {
     });
 }
 
-/// After the splits of this run, two voters keep late answers to probes as their round trip.
+/// The probes of two voters in these runs are outdated: too long after a split, and too short after
+/// both voters have moved far away.
 #[test]
 #[ignore = "long"]
 fn outdated_round_trips_do_not_move_the_leader_back_and_forth() {
-    let plan = Plan::of_seed(74_822_776, MACHINES, secs(120), &FaultKind::ALL);
-    assert_eq!(plan.run(None, Keep::Timeline).violation, None);
+    for seed in [74_822_776, 165_104_228] {
+        let plan = Plan::of_seed(seed, MACHINES, secs(120), &FaultKind::ALL);
+        assert_eq!(plan.run(None, Keep::Timeline).violation, None, "{seed}");
+    }
 }
