@@ -157,15 +157,21 @@ impl World {
         rng: &mut ChaCha8Rng,
         until: Duration,
     ) {
-        let carry = async |held| self.carry_transfer(book, held, rng).await;
+        let carry = async |held| self.carry_transfer(book, held, rng, until).await;
         self.work_on(mesh, &transfer(1), until, carry).await;
     }
 
-    /// Sends the messages of a transfer to the till one after the other. Sometimes the runner
-    /// forgets the whole transfer.
-    async fn carry_transfer(&self, book: &TransferBook, mut held: HeldSaga, rng: &mut ChaCha8Rng) {
+    /// Sends the messages of a transfer to the till one after the other. The runner forgets the
+    /// whole transfer by chance, or at the time `until`.
+    async fn carry_transfer(
+        &self,
+        book: &TransferBook,
+        mut held: HeldSaga,
+        rng: &mut ChaCha8Rng,
+        until: Duration,
+    ) {
         let mut steps: Vec<StepRun> = Vec::new();
-        while rng.random_range(0..30) != 0 {
+        while self.now() < until && rng.random_range(0..30) != 0 {
             match held.advance(self.true_ms(), &|_, _| true).await {
                 Ok(orders) if orders.is_over => return,
                 Ok(orders) => steps.extend(orders.steps),
@@ -231,8 +237,12 @@ impl World {
     async fn count_coins(&self, book: &TransferBook, rng: &mut ChaCha8Rng) -> Option<bool> {
         let mut machines = 0..self.machines();
         let mesh = machines.find_map(|machine| self.mesh(machine))?;
-        self.carry_transfers(book, &mesh, rng, self.now() + secs(5))
+
+        let complete = async |held| self.carry_transfer(book, held, rng, Duration::MAX).await;
+        let takes_until = self.now() + secs(5);
+        self.work_on(&mesh, &transfer(1), takes_until, complete)
             .await;
+
         let sagas = mesh.sagas();
         let (open, _) = sagas.list(None).await.ok()?;
         if !open.is_empty() {
