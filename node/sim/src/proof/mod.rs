@@ -4,6 +4,7 @@ mod act;
 mod asleep;
 mod bulk;
 mod claims;
+mod clients;
 mod customers;
 mod expiring;
 mod fault;

@@ -13,6 +13,7 @@ use rand::RngExt;
 
 use super::bulk::BulkJob;
 use super::claims::ClaimBook;
+use super::clients::OpenClients;
 use super::expiring::ExpiringKeys;
 use super::fault::Fault;
 use super::files::FileBook;
@@ -324,7 +325,7 @@ impl Plan {
         self.start_machines(world).await?;
         world.note(format_args!("load and faults begin, for {:?}", self.lasts));
         world.inner.borrow_mut().strong_oracle = Some(Rc::clone(&judges.strong));
-        let open = Rc::new(Cell::new(0));
+        let open = OpenClients::default();
         let leaves = self.begin_leaves(world, &open).await;
         let archive = self.has_fire().then(|| world.begin_archive());
         world.plan(&self.faults);
@@ -342,7 +343,7 @@ impl Plan {
                 session = session.with_history(Rc::clone(history));
             }
             let client = Reach::client(world, node);
-            world.spawn_client(&open, async move { session.run(&client).await });
+            open.spawn(world, async move { session.run(&client).await });
         }
         self.spawn_strong(world, &strong, &open);
         world.plug_in(self.on_battery());
@@ -352,12 +353,12 @@ impl Plan {
         world.inner.borrow_mut().calm_down();
         let calm = world.now();
         for _ in 0..ANSWERS_MAX {
-            if open.get() > 0 {
+            if open.count() > 0 {
                 world.watched(secs(1), &judges).await?;
             }
         }
-        if open.get() > 0 {
-            let what = format!("{} clients still wait", open.get());
+        if open.count() > 0 {
+            let what = format!("{} clients still wait", open.count());
             return Err(Violation::Unanswered { what });
         }
         world.settled(CONVERGE_MAX).await?;
@@ -439,14 +440,14 @@ impl Plan {
         Ok(())
     }
 
-    async fn begin_leaves(&self, world: &World, open: &Rc<Cell<u32>>) -> Option<LeafRun> {
+    async fn begin_leaves(&self, world: &World, open: &OpenClients) -> Option<LeafRun> {
         // The simulator lowers only the protocol of members, and not the service for leaves.
         (self.seed % 16 == 15 && !self.upgrades()).then_some(())?;
         world.run_leaves(self.seed, self.lasts, open).await
     }
 
     /// Starts the additional clients of some seeds.
-    async fn begin_beside(&self, world: &World, open: &Rc<Cell<u32>>) -> BesideLoad {
+    async fn begin_beside(&self, world: &World, open: &OpenClients) -> BesideLoad {
         if self.seed.is_multiple_of(3) {
             for machine in (0..self.nodes).rev().take(2) {
                 world.begin_to_keep(machine).await;
@@ -497,12 +498,12 @@ impl Plan {
         phones.collect()
     }
 
-    fn spawn_strong(&self, world: &World, workload: &StrongWorkload, open: &Rc<Cell<u32>>) {
+    fn spawn_strong(&self, world: &World, workload: &StrongWorkload, open: &OpenClients) {
         for client in 0..self.strong_clients {
             let mut session = workload.session(client);
             let node = usize::try_from(client).unwrap_or(0) % self.nodes.max(1);
             let host = Reach::new(world, node);
-            world.spawn_client(open, async move { session.run(&host).await });
+            open.spawn(world, async move { session.run(&host).await });
         }
     }
 
@@ -564,21 +565,6 @@ impl Plan {
 }
 
 impl World {
-    /// Starts a client of the load, and counts it in `open` until it ends.
-    pub(super) fn spawn_client(
-        &self,
-        open: &Rc<Cell<u32>>,
-        client: impl Future<Output = ()> + 'static,
-    ) {
-        open.set(open.get() + 1);
-
-        let open = Rc::clone(open);
-        self.spawn(async move {
-            client.await;
-            open.set(open.get() - 1);
-        });
-    }
-
     fn begin_on_battery(&self, on_battery: &[(usize, Duration)]) {
         for (machine, _) in on_battery {
             self.set_battery(*machine, Battery::InUse);

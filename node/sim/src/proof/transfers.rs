@@ -1,7 +1,7 @@
 //! Transactions under faults. Coins move from a vault, which is a strong key, to a till outside the
 //! mesh, and an ordinary key counts them. At the end, no coin is lost or duplicated.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,6 +18,7 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 
+use super::clients::OpenClients;
 use crate::queue::secs;
 use crate::violation::Violation;
 use crate::world::{World, random_stream};
@@ -101,14 +102,14 @@ impl World {
         &self,
         seed: u64,
         lasts: Duration,
-        open: &Rc<Cell<u32>>,
+        open: &OpenClients,
     ) -> Rc<TransferBook> {
         let book = Rc::new(TransferBook::default());
         let until = self.now() + lasts;
         for stream in 0..3 {
             let (world, known) = (self.clone(), Rc::clone(&book));
             let mut rng = random_stream(seed, 110 + stream);
-            self.spawn_client(open, async move {
+            open.spawn(self, async move {
                 while world.now() < until {
                     world.sleep(rng.random_range(secs(0)..secs(4))).await;
                     let machine = match stream {
@@ -117,7 +118,12 @@ impl World {
                     };
                     match world.mesh(machine) {
                         Some(mesh) if stream == 0 => world.begin_transfer(&known, &mesh).await,
-                        Some(mesh) => world.carry_transfers(&known, &mesh, &mut rng, until).await,
+                        Some(mesh) => {
+                            let carry = async |held| {
+                                world.carry_transfer(&known, held, &mut rng, until).await
+                            };
+                            world.work_on(&mesh, &transfer(1), until, carry).await;
+                        }
                         None => {}
                     }
                 }
@@ -148,17 +154,6 @@ impl World {
         let sagas = mesh.sagas();
         let begun = sagas.begin_with(&new, None, self.true_ms()).await;
         book.0.borrow_mut().begun.extend(begun);
-    }
-
-    async fn carry_transfers(
-        &self,
-        book: &TransferBook,
-        mesh: &Mesh,
-        rng: &mut ChaCha8Rng,
-        until: Duration,
-    ) {
-        let carry = async |held| self.carry_transfer(book, held, rng, until).await;
-        self.work_on(mesh, &transfer(1), until, carry).await;
     }
 
     /// Sends the messages of a transfer to the till one after the other. The runner forgets the

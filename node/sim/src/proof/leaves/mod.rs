@@ -37,6 +37,7 @@ use self::names::{NAMED, Namesakes, named_grants};
 use self::readings::{AppendedReadings, READINGS, stream};
 use self::records::{RECORDS, RecordWrites};
 pub(crate) use self::split_copies::has_reused_dots;
+use super::clients::OpenClients;
 use crate::violation::Violation;
 use crate::world::{World, random_stream};
 
@@ -105,7 +106,7 @@ impl World {
         &self,
         seed: u64,
         lasts: Duration,
-        open: &Rc<Cell<u32>>,
+        open: &OpenClients,
     ) -> Option<LeafRun> {
         let allowance = Some(Allowance {
             changes_per_second: 3,
@@ -139,7 +140,7 @@ impl World {
             book: Rc::clone(&book),
             devices,
         };
-        self.spawn_client(open, async move {
+        open.spawn(self, async move {
             let mut devices: Vec<_> = (0..4)
                 .map(|number| book.new_device(number, HONEST))
                 .collect();
