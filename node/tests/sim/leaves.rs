@@ -41,6 +41,14 @@ fn a_member_behind_a_satellite_line_waits_for_transactions_and_originals() {
     assert_eq!(plan.run(None, Keep::Timeline).violation, None);
 }
 
+/// The links of this run are so slow that the member asks the original only after five seconds.
+#[test]
+#[ignore = "long"]
+fn an_original_keeps_its_id_while_its_copy_connects_slowly() {
+    let plan = Plan::of_seed(24_304_687, 3, Duration::from_secs(120), &FaultKind::ALL);
+    assert_eq!(plan.run(None, Keep::Timeline).violation, None);
+}
+
 #[test]
 #[ignore = "long"]
 fn the_planted_bugs_of_leaves_are_found() {

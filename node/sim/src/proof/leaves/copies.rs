@@ -1,7 +1,9 @@
 //! Copies of a running leaf, of a card that only appends, and of one image on many days.
 
+use std::cell::Cell;
 use std::slice::from_mut;
 
+use futures::future::join_all;
 use meshwork_crdt::Op;
 use meshwork_sync::Key;
 use rand::RngExt;
@@ -107,14 +109,7 @@ impl LeafBook {
                 .iter_mut()
                 .zip(0..)
                 .for_each(|it| append(it.0, it.1));
-            let until = self.world.now() + 5 * SECOND;
-            futures::future::join_all(sensors.iter_mut().map(async |it| {
-                while self.world.now() < until {
-                    it.leaf.sync(&self.world, &self.hubs).await;
-                    self.world.sleep(SECOND / 10).await;
-                }
-            }))
-            .await;
+            self.sync_beside_originals(&mut sensors).await;
             self.settle(&mut sensors).await?;
         }
 
@@ -135,6 +130,34 @@ impl LeafBook {
                 "a copied leaf has the readings {found:?}, and not {expected:?}"
             ))
         })
+    }
+
+    /// Syncs all sensors at once, until the last one has delivered its readings. A member lets a copy
+    /// keep the id if its original does not answer, so no original may pause before the verdict.
+    async fn sync_beside_originals(&self, sensors: &mut [LeafDevice]) {
+        let Some((copy, originals)) = sensors.split_last_mut() else {
+            return;
+        };
+        let step = async |LeafDevice { leaf, .. }: &mut LeafDevice| {
+            leaf.sync(&self.world, &self.hubs).await;
+            self.world.sleep(SECOND / 10).await;
+        };
+
+        let is_delivering = Cell::new(true);
+        let deliver = async {
+            let deadline = self.world.now() + 120 * SECOND;
+            while copy.leaf.readings.waiting() > 0 && self.world.now() < deadline {
+                step(copy).await;
+            }
+            is_delivering.set(false);
+        };
+        let answer = originals.iter_mut().map(async |original| {
+            while is_delivering.get() {
+                step(original).await;
+            }
+        });
+
+        futures::join!(join_all(answer), deliver);
     }
 
     /// Starts a device from one image more often than its record has writers. The image is itself a
