@@ -26,6 +26,7 @@ import { Store, deferred } from './store.js';
  * @property {Operation[] | undefined} [ops] The effect on the key, for live keys and for an undo.
  * @property {string | undefined} [seen] The parameter that names the values which the change replaces.
  * @property {string | undefined} [merged] The body to send instead, with the result of `mergeWith`.
+ * @property {string | undefined} [author] The signed-in user that has made the change, in a storage without a `user`.
  * @property {boolean} [undoable]
  * @property {Entry | undefined} [before] The key as it was before the change.
  * @property {{ id: string, ops: Operation[], before: Entry | undefined }} [undoes]

@@ -1,7 +1,7 @@
 // The changes that wait for a node.
 
 import { Change } from './change.js';
-import { bytesOf, entryOf, fromJson, precedes, randomId, senderOf, textOf, toJson, withQuery } from './data.js';
+import { bytesOf, claimsOf, entryOf, fromJson, precedes, randomId, senderOf, textOf, toJson, withQuery } from './data.js';
 import { DOUBTFUL, MeshworkError, PASSING, UNKNOWN, asFailure, closed, isPassing, unreachable } from './errors.js';
 import { LastSeen, effectOf } from './last-seen.js';
 import { conflicts, isMade, nextParts, operationsOf, partsOf, remainderOf, sharesKey, targetsOf } from './order.js';
@@ -61,6 +61,7 @@ export class Outbox {
     this.storage = storage;
     this.prefix = `meshwork ${transport.url} ${encodeURIComponent(user)} `;
     this.once = once;
+    this.isShared = Boolean(storage) && !user;
     this.seen = storage && new LastSeen(transport, storage, user);
     for (const record of this.#foreign().sort((a, b) => a.order - b.order)) this.#restore(record);
   }
@@ -137,9 +138,25 @@ export class Outbox {
     const progress = partsOf(wanted.request) && { round: 0, answers: [] };
     const change = new Change(this, { ...wanted, id: randomId(), order: wanted.order ?? latestOrder, deadline, progress });
     this.#hasGrown = true;
+    if (this.isShared && wanted.author === undefined) this.#noteAuthor(change);
     this.#admit(change);
     this.#enqueue(change);
     return change;
+  }
+
+  /**
+   * Ties a change to the signed-in user, because the next user of the storage must not send it.
+   * Until the present token is known, the user of the last one counts.
+   * @param {Change<any>} change
+   */
+  async #noteAuthor(change) {
+    const { transport } = this;
+    const last = change.record.author = transport.subject;
+    await transport.currentToken().catch(() => {});
+    if (transport.subject === last) return;
+
+    change.record.author = transport.subject;
+    if (change.stored) this.#store(change);
   }
 
   /**
@@ -587,6 +604,9 @@ export class Outbox {
         if (first.by !== now.by || now.at - first.at > RETRY_SAFE_MS) {
           const why = first.by === now.by ? 'a day ago' : 'with another token';
           throw new MeshworkError('outcome_unknown', `The change was sent ${why}, so the node would not recognize a retry.`);
+        }
+        if (record.author !== undefined && record.author !== claimsOf(token)?.sub?.toString()) {
+          throw new MeshworkError('other_user', 'Another user has made this change, and can retry it after signing in.');
         }
         attempt.isSent = true;
         record.sent = first;

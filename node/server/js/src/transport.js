@@ -1,6 +1,6 @@
 // Requests to a node.
 
-import { NORMALIZED, PROBE, jsonOr, senderOf } from './data.js';
+import { NORMALIZED, PROBE, claimsOf, jsonOr, senderOf } from './data.js';
 import { MeshworkError, closed, refusalOf, unreachable } from './errors.js';
 /** @import { Change } from './change.js' */
 /** @import { Store } from './store.js' */
@@ -50,6 +50,7 @@ export class Transport {
   #probe;
   /** @type {((token: string) => void) | undefined} */
   onToken;
+  #lastToken = '';
   /** The start of this client, or the end of its last interruption. */
   steadySince = Date.now();
 
@@ -73,6 +74,14 @@ export class Transport {
     return typeof this.token === 'function';
   }
 
+  /**
+   * The signed-in user of the latest token.
+   * @returns {string | undefined}
+   */
+  get subject() {
+    return claimsOf(this.#lastToken)?.sub?.toString();
+  }
+
   /** @param {string} [rejected] */
   async currentToken(rejected) {
     let token, cause;
@@ -82,6 +91,7 @@ export class Transport {
       cause = error;
     }
     if (token && /^[!-~]+$/.test(token.trim())) {
+      this.#lastToken = token.trim();
       this.onToken?.(token.trim());
       return token.trim();
     }

@@ -106,6 +106,33 @@ test('a user signs in, stays signed in, and signs out', { ...LIMIT, skip: !MODUL
   assert.deepEqual(grants, ['refresh_token'], 'a wrong audience causes one renewal');
 });
 
+test('the stored changes of a user wait for that user', { ...LIMIT, skip: !MODULES && 'MESHWORK_SIGN_IN_MODULES is not set' }, async t => {
+  const issuer = await startProvider(t, 'todo', PAGE);
+  const node = await TestNode.start('--sign-in-with', issuer, '--audience', 'todo', '--grant', 'write notes/');
+  t.after(() => node.stop());
+  const [ann, ben] = await Promise.all(['ann', 'ben'].map(async name => {
+    const signIn = new SignIn({ issuer, clientId: 'todo', redirectUri: PAGE });
+    await signIn.finish(await visit(await signIn.begin(), name));
+    return signIn.token;
+  }));
+
+  const storage = new MemoryStorage();
+  const offline = node.client(t, { storage, token: ann, fetch: () => Promise.reject(new TypeError('fetch failed')) });
+  const unsent = offline.put('notes/a', 'by ann');
+  await until(() => unsent.error);
+  offline.close();
+
+  const next = node.client(t, { storage, token: ben });
+  await assert.rejects(async () => next.current.changes[0], { code: 'other_user' });
+  await next.put('notes/b', 'by ben');
+  assert.equal(await next.get('notes/a'), undefined);
+  next.close();
+
+  const back = node.client(t, { storage, token: ann });
+  await back.current.changes[0].retry();
+  assert.equal((await back.get('notes/a')).value, 'by ann');
+});
+
 test('a busy provider is not asked again for each request', async () => {
   const [storage, issuer, asked] = [new MemoryStorage(), 'https://id.invalid', []];
   const held = { token: 'valid', refreshToken: 'r', renewAt: 0, expiresAt: Date.now() + 600_000 };
