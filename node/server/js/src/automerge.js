@@ -4,6 +4,9 @@ import { withQuery } from './data.js';
 import { Store } from './store.js';
 /** @import { Transport } from './transport.js' */
 
+/** The protocol has no heartbeat that a page can see, so the link asks its node this often. */
+const PROBE_MS = 30_000;
+
 /**
  * The parts of a `DocHandle` of automerge-repo that the client reads.
  * @typedef {object} DocumentHandle
@@ -40,6 +43,18 @@ export class AutomergeLink extends Store {
     /** @type {string | undefined} */
     let token;
     let turn = 0;
+    /** @type {any} */
+    let probing;
+    const probe = () => transport.json('GET', 'token', {}).catch(({ code }) => {
+      if (code !== 'unreachable') return;
+      this.update({ connected: false });
+      adapter.socket?.close();
+    });
+    this.subscribe(({ connected }) => {
+      probing = connected ? probing ?? setInterval(probe, PROBE_MS) : void clearInterval(probing);
+      probing?.unref?.();
+    });
+
     // The adapter calls this for each attempt, so each attempt has a current token.
     adapter.connect = async (/** @type {unknown[]} */ ...peer) => {
       const own = ++turn;

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { EventEmitter } from 'node:events';
 import { readFileSync, readdirSync } from 'node:fs';
 import { after, before, test } from 'node:test';
 import { Meshwork, MeshworkError, bytesOf, fromJson, toJson } from '../meshwork.js';
@@ -310,6 +311,31 @@ test('events are parsed wherever the network splits them', LIMIT, async t => {
   const watch = node.client(t, { fetch: bytewise, backoff: { minMs: 60_000, maxMs: 60_000 } }).watch('a/', event => events.push(event));
   await until(() => events.length && watch.current.state === 'connecting');
   assert.deepEqual([events, watch.cursor], [[{ type: 'changed', key: 'a/ü\u2028' }], '7']);
+});
+
+test('a watch and a link of automerge-repo show that their node is frozen', LIMIT, async t => {
+  let isFrozen = false;
+  const mesh = node.client(t, {
+    async fetch(_url, request) {
+      const aborted = new Promise((_resolve, reject) => { request.signal.onabort = () => reject(request.signal.reason); });
+      return isFrozen ? aborted : new Response(new ReadableStream({ pull: () => aborted }));
+    },
+  });
+  class WebSocketClientAdapter extends EventEmitter {
+    connect() {}
+    disconnect() {}
+    receiveMessage() {}
+  }
+  t.mock.timers.enable({ apis: ['setTimeout', 'setInterval'] });
+
+  const link = mesh.automerge({ WebSocketClientAdapter });
+  link.adapter.emit('peer-candidate', { peerMetadata: {} });
+  const watch = mesh.watch('frozen/', () => {});
+  while (watch.current.state !== 'open') await new Promise(setImmediate);
+
+  isFrozen = true;
+  for (let seconds = 0; seconds < 60; seconds += 1) await new Promise(resolve => setImmediate(resolve, t.mock.timers.tick(1_000)));
+  assert.deepEqual([watch.current.state, watch.current.error.code, link.current.connected], ['connecting', 'unreachable', false]);
 });
 
 test('a node that stays silent counts as unreachable', LIMIT, async t => {
