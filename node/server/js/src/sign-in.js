@@ -1,7 +1,6 @@
 // Sign-in with OpenID Connect.
 
 import { base64, claimsOf, jsonOr, randomId, toJson } from './data.js';
-import { browserApi } from './engine.js';
 import { MeshworkError } from './errors.js';
 import { exemptFromProxies } from './store.js';
 import { SILENCE_MS } from './transport.js';
@@ -25,13 +24,19 @@ const RENEW_MS = 30_000;
 const OFFER_MS = 100;
 /** The time that a start waits for the renewal of an expired token. */
 const START_WAIT_MS = 2_000;
+/** The time that a renewal waits for that of another tab, which needs up to two answers. */
+const LOCK_WAIT_MS = 3 * SILENCE_MS;
+/** The tolerated difference between the clocks of a provider's servers. */
+const LEEWAY_MS = 30_000;
+/** This provider cannot be made to ask for a password. */
+const GOOGLE = 'https://accounts.google.com';
 /** The parameters of the provider's answer. */
 const ANSWER_PARAMETERS = ['code', 'state', 'iss', 'session_state', 'error', 'error_description'];
 /** The refusals of a renewal that only a new sign-in can overcome. */
 const SIGNED_OUT = new Set(['invalid_grant', 'unauthorized_client', 'interaction_required', 'login_required', 'consent_required']);
 
-/** @type {Map<string, Promise<boolean>>} The sign-ins that this page is completing. */
-const finishing = new Map();
+/** @type {WeakMap<object, Map<string, Promise<boolean>>>} The sign-ins that are being completed, for each storage. */
+const finishing = new WeakMap();
 
 /** Signs a user in at an OpenID Connect provider: the authorization code flow with PKCE. */
 export class SignIn {
@@ -39,6 +44,8 @@ export class SignIn {
   #storage;
   /** Holds the tokens for all tabs, unless the application has chosen a storage. */
   #shared;
+  /** Remembers a sign-out for all tabs, and beyond a restart of the browser. */
+  #lasting = pageStorage('localStorage');
   /** @type {string | undefined} The user for which this object has returned tokens. */
   #subject;
   #name;
@@ -54,10 +61,11 @@ export class SignIn {
     const memory = new Map();
     this.#options = options;
     this.#name = `meshwork-sign-in ${options.issuer} ${options.clientId}`;
-    this.#shared = options.storage ? undefined : browserApi('localStorage');
-    this.#storage = options.storage ?? globalThis.sessionStorage
+    this.#shared = options.storage ? undefined : this.#lasting;
+    const given = options.storage ?? pageStorage('sessionStorage');
+    this.#storage = given
       ?? { getItem: memory.get.bind(memory), setItem: memory.set.bind(memory), removeItem: memory.delete.bind(memory) };
-    if (!(options.storage ?? globalThis.sessionStorage) || !globalThis.BroadcastChannel) return;
+    if (!given || !globalThis.BroadcastChannel) return;
     // A duplicated tab has a copy of `sessionStorage`. If both tabs used its refresh token, a provider
     // that rotates these tokens would end the sign-in. The channel keeps neither this object nor
     // Node.js alive.
@@ -80,11 +88,12 @@ export class SignIn {
   }
 
   /**
-   * Takes newer tokens of the same sign-in from another tab, and answers older ones.
+   * Takes newer tokens of the same sign-in from another tab, and answers older ones. Follows a sign-out.
    * @param {Record<string, any>} offered
    */
   #hear(offered) {
     const held = this.#load('tokens');
+    if (held && offered?.signedOut && offered.signedOut === held.user?.sub) return this.#storage.removeItem(`${this.#name} tokens`);
     if (!held || held.user?.nonce !== offered?.user?.nonce) return;
     const lead = (offered.renewals ?? 0) - (held.renewals ?? 0);
     if (lead > 0) this.#save('tokens', offered);
@@ -112,7 +121,8 @@ export class SignIn {
   }
 
   /**
-   * Begins a sign-in, and returns the address of the provider's page for it.
+   * Begins a sign-in, and returns the address of the provider's page for it. After a sign-out, that
+   * page asks for the password, even if the provider still has a session.
    * @returns {Promise<string>}
    */
   async begin() {
@@ -124,8 +134,11 @@ export class SignIn {
     const { authorization_endpoint: endpoint, scopes_supported: supported } = await this.#discover();
     const { scope = !supported || supported.includes('offline_access') ? 'openid offline_access' : 'openid' } = this.#options;
     const address = new URL(endpoint);
+    // A page without `localStorage` cannot know whether a user has signed out.
+    const isForced = this.#hasSignedOut || Boolean(globalThis.location && !this.#lasting);
     const query = {
       ...parameters,
+      ...isForced && { prompt: this.#forcing(parameters?.prompt) },
       response_type: 'code',
       client_id: clientId,
       redirect_uri: redirectUri,
@@ -136,8 +149,41 @@ export class SignIn {
       code_challenge_method: 'S256',
     };
     for (const [name, value] of Object.entries(query)) address.searchParams.set(name, value);
-    this.#save('flow', { ...flow, page: globalThis.location?.href });
+    this.#save('flow', { ...flow, page: globalThis.location?.href, ...isForced && { forcedAt: Date.now() } });
     return address.href;
+  }
+
+  /** Returns the application's `prompt`, with the demand for a new login. */
+  #forcing(prompt = '') {
+    const others = prompt.split(' ').filter(word => word && word !== 'none');
+    return [...new Set([this.#options.issuer === GOOGLE ? 'select_account' : 'login', ...others])].join(' ');
+  }
+
+  /**
+   * Whether the provider has answered from a session that is older than the last sign-out.
+   * @param {{ forcedAt?: number }} flow
+   * @param {Record<string, any>} user
+   */
+  #skipsLogin({ forcedAt }, { iat, auth_time: loginAt }) {
+    if (forcedAt === undefined) return this.#hasSignedOut;
+    // Both sides are differences, so that a wrong clock of this machine does not matter.
+    return this.#options.issuer !== GOOGLE && 1000 * (iat - loginAt) > Math.abs(Date.now() - forcedAt) + LEEWAY_MS;
+  }
+
+  get #hasSignedOut() {
+    return [this.#lasting, this.#storage].some(storage => storage?.getItem(`${this.#name} signed-out`));
+  }
+
+  set #hasSignedOut(isSet) {
+    const name = `${this.#name} signed-out`;
+    for (const storage of [this.#lasting, this.#storage]) {
+      try {
+        if (isSet) storage?.setItem(name, '{}');
+        else storage?.removeItem(name);
+      } catch {
+        // This storage is full, so only the other one has the note.
+      }
+    }
   }
 
   /**
@@ -149,10 +195,12 @@ export class SignIn {
   async finish(address = location.href) {
     this.#subject = undefined;
     // React calls effects twice, and the first call removes the answer from the address.
-    const running = finishing.get(this.#name);
+    const all = finishing.get(this.#storage) ?? new Map();
+    finishing.set(this.#storage, all);
+    const running = all.get(this.#name);
     if (running && !this.#load('flow')) return running.then(() => this.user !== undefined);
-    const own = this.#finish(address).finally(() => finishing.delete(this.#name));
-    finishing.set(this.#name, own);
+    const own = this.#finish(address).finally(() => all.delete(this.#name));
+    all.set(this.#name, own);
     return own;
   }
 
@@ -177,6 +225,11 @@ export class SignIn {
     if (!user || user.nonce !== flow.nonce || !isOfIssuer || ![user.aud].flat().includes(this.#options.clientId)) {
       throw new MeshworkError('sign_in', 'The ID token is missing, or belongs to another sign-in.');
     }
+    if (this.#skipsLogin(flow, user)) {
+      throw new MeshworkError('sign_in', 'The identity provider has continued a session from before the sign-out. Sign out there, too, and sign in again.');
+    }
+
+    this.#hasSignedOut = false;
     this.#keep(answer, { user });
     this.#subject = undefined;
     return true;
@@ -207,8 +260,10 @@ export class SignIn {
     try {
       // A provider may accept a refresh token only once, so requests and tabs share one renewal.
       const renew = () => this.#renew({ ...held, replacesRefused: isRefused });
-      const locks = globalThis.navigator?.locks;
-      await (this.#renewal ??= (async () => { await (locks ? locks.request(this.#name, renew) : renew()); })()
+      const locks = this.#tabs && globalThis.navigator?.locks;
+      // A frozen tab keeps its lock.
+      const signal = AbortSignal.timeout(LOCK_WAIT_MS);
+      await (this.#renewal ??= (async () => { await (locks ? locks.request(this.#name, { signal }, renew) : renew()); })()
         .finally(() => { this.#renewal = undefined; }));
     } catch (error) {
       if (isRefused || Date.now() >= held.expiresAt) throw error;
@@ -219,10 +274,17 @@ export class SignIn {
     return this.#load('tokens')?.token;
   };
 
-  /** Forgets the tokens, and asks the provider to revoke the refresh token if it is reachable. */
+  /**
+   * Forgets the tokens, and asks the provider to revoke the refresh token if it is reachable. The
+   * next sign-in needs a new login.
+   */
   async signOut() {
     const held = this.#load('tokens');
     if (held) this.#save('tokens', undefined);
+    this.#hasSignedOut = true;
+    // Other tabs may have tokens in their `sessionStorage`.
+    if (held && this.#lasting) this.#tabs?.postMessage({ signedOut: held.user?.sub });
+
     const token = held?.refreshToken;
     if (!token) return;
     try {
@@ -339,6 +401,20 @@ export class SignIn {
 }
 
 exemptFromProxies(SignIn);
+
+/**
+ * Returns a storage of the page. Node.js has these names, too, but for all users of the process.
+ * @param {'localStorage' | 'sessionStorage'} name
+ * @returns {Storage | undefined}
+ */
+function pageStorage(name) {
+  try {
+    return globalThis.location && globalThis[name];
+  } catch {
+    // Where a storage is forbidden, even reading its name throws.
+    return undefined;
+  }
+}
 
 /**
  * Fills the claims of a JWT into a pattern, as a node does for its grants. For the subject

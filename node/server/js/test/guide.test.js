@@ -31,7 +31,7 @@ function example(text, check, options) {
 }
 
 /** Returns a mock of a provider: its `fetch`, and `visit` for its sign-in page. */
-function mockProvider(issuer, { scopes = ['openid', 'offline_access'], secret, iss = issuer, access, refreshes, forbidsConsent }) {
+function mockProvider(issuer, { scopes = ['openid', 'offline_access'], secret, iss = issuer, access, refreshes, forbidsConsent, claims }) {
   let [query, serial] = [undefined, 0];
   const jwt = claims => `e30.${Buffer.from(JSON.stringify({ iss, sub: 'ann', jti: serial++, ...claims })).toString('base64url')}.x`;
   return {
@@ -46,7 +46,7 @@ function mockProvider(issuer, { scopes = ['openid', 'offline_access'], secret, i
       if ((body.get('client_secret') ?? undefined) !== secret) return Response.json({ error: 'invalid_request' }, { status: 400 });
       return Response.json({
         access_token: access?.(query) ? jwt(access(query)) : 'opaque.token',
-        id_token: jwt({ aud: 'todo', nonce: query.nonce }),
+        id_token: jwt({ aud: 'todo', nonce: query.nonce, ...claims }),
         ...body.has('code') && (refreshes?.(query) ?? query.scope.includes('offline_access')) && { refresh_token: 'refresh' },
       });
     },
@@ -165,12 +165,53 @@ test('tabs share a sign-in and its end, but never take the token of another user
   const [first, second] = [await browser.signIn(), browser.tab()];
   assert.equal(await second.token(), await first.token());
   await second.signOut();
-  assert.deepEqual([await first.token(), localStorage.length], [undefined, 0]);
+  assert.deepEqual([await first.token(), [...localStorage.items.values()]], [undefined, ['{}']]);
   await browser.signIn();
   browser.alter({ user: { sub: 'bob' } });
   assert.deepEqual([await first.token(), await first.signOut(), browser.tab().user.sub], [undefined, undefined, 'bob']);
   localStorage.quota = 0;
   assert.deepEqual([(await browser.signIn()).user.sub, browser.tab().user], ['ann', undefined]);
+});
+
+test('a sign-out forces one login in any tab, and ends the tokens of single tabs', LIMIT, async t => {
+  const browser = mockBrowser(t, {});
+  const inTab = () => new SignIn({ issuer: 'https://accounts.example', clientId: 'todo', storage: new MemoryStorage() });
+  const promptOf = async tab => new URL(await tab.begin()).searchParams.get('prompt');
+  const [first, second, early] = [await browser.signIn(inTab()), await browser.signIn(inTab()), inTab()];
+  const begun = await early.begin();
+
+  await first.signOut();
+  await until(() => !second.user);
+  location.assign(begun);
+  await assert.rejects(early.finish(), /before the sign-out/);
+  assert.deepEqual([await promptOf(inTab()), await promptOf(browser.tab())], ['login', 'login']);
+
+  await browser.signIn();
+  assert.equal(await promptOf(browser.tab()), null);
+});
+
+test('a provider that ignores the demand for a login signs no user in', LIMIT, async t => {
+  const browser = mockBrowser(t, { claims: { auth_time: 1_000, iat: 5_000 } });
+  await (await browser.signIn()).signOut();
+
+  await assert.rejects(browser.signIn(), /before the sign-out/);
+  assert.equal(browser.tab().user, undefined);
+});
+
+test('in Node.js, each object has a user of its own', LIMIT, async () => {
+  const issuer = 'https://accounts.example';
+  const signedIn = async sub => {
+    const { fetch, visit } = mockProvider(issuer, { claims: { sub } });
+    const signIn = new SignIn({ issuer, clientId: 'todo', redirectUri: PAGE, fetch });
+    assert.equal(await signIn.finish(PAGE), false);
+    await signIn.finish(visit(await signIn.begin()));
+    return signIn;
+  };
+
+  const [ann, bob] = [await signedIn('ann'), await signedIn('bob')];
+  assert.deepEqual([ann, bob].map(it => it.prefix('u/{sub}/')), ['u/ann/', 'u/bob/']);
+  await bob.signOut();
+  assert.equal(ann.user.sub, 'ann');
 });
 
 example('mesh.automerge(', async (t, run) => {

@@ -302,5 +302,13 @@ test('the guide leads to two versions in production', { ...IN_BROWSER, skip }, a
   await shows(updated, 'Sign in');
   await shows(other, 'Closed: reload the page');
   assert.ok(await other.getByText('Sign out').isHidden());
+
+  // The provider still has its session, but the next person needs a password.
+  const cookies = await laptop.context.cookies();
+  await laptop.close();
+  const next = await laptop.tab(site.url);
+  await laptop.context.addCookies(cookies);
+  await click(next, 'Sign in');
+  await next.locator('[name=password]').waitFor();
   assert.deepEqual(reader.blocks, []);
 });
