@@ -461,7 +461,11 @@ fn details(folder: &FolderStatus) -> Vec<String> {
     if !folder.conflicts.is_empty() {
         lines.push("  to keep one version: `meshwork folder resolve FILE`".to_owned());
     }
-    if folder.conflicts.iter().any(|file| file == IGNORE_FILE) {
+    if folder
+        .conflicts
+        .iter()
+        .any(|file| file.rsplit('/').next() == Some(IGNORE_FILE))
+    {
         lines.push(format!(
             "  first copy all patterns into {IGNORE_FILE}, or their files will be uploaded"
         ));

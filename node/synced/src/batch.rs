@@ -25,7 +25,8 @@ fn check_step(folder: &OpenFolder, step: &Step) -> Result<(), SyncFailure> {
     if let Step::Show(new) = step {
         folder.drop_outdated_date(new)?;
     }
-    folder.keep_lost_versions(step)
+    folder.keep_lost_versions(step)?;
+    Ok(folder.keep_leaving_patterns(step)?)
 }
 
 /// Runs the steps that pass their checks. This blocks.

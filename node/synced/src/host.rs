@@ -7,9 +7,7 @@ use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::sync::Arc;
 
-use meshwork_base::platform::{
-    DiskEntry, EntryType, HAS_CHANGE_TIMES, is_absent, set_executable, set_private,
-};
+use meshwork_base::platform::{DiskEntry, EntryType, HAS_CHANGE_TIMES, is_absent, set_executable};
 use meshwork_crdt::CausalContext;
 use meshwork_folder::{
     AgreedFile, Content, DiskFile, FileFacts, FileForm, FileMode, FolderHost, FolderPath,
@@ -381,7 +379,7 @@ impl OpenFolder {
                 .get(&slot)
                 .is_none_or(|known| known.versions != file.versions);
             let applies =
-                is_new && self.disk.rules.has_modes && !state.records.sending.contains_key(&slot);
+                is_new && self.disk.can_restrict() && !state.records.sending.contains_key(&slot);
             (
                 match applies {
                     true => state.private_parts(&file.name),
@@ -398,10 +396,11 @@ impl OpenFolder {
         let protected = private
             .protect_directories(&self.folder, &file.path)
             .and_then(|()| {
-                match private.has_file(&file.path) && file.content != Content::DIRECTORY {
-                    true => set_private(&self.folder.open_file(&file.path)?),
-                    false => Ok(()),
+                if file.content == Content::DIRECTORY {
+                    return Ok(());
                 }
+                self.folder
+                    .restrict(&file.path, private.of_file(&file.path))
             });
         if let Err(error) = protected {
             tracing::warn!(path = %file.path, %error, "a private file keeps its mode: change it with `chmod`");

@@ -44,6 +44,7 @@ mod lost_versions;
 mod managed;
 mod open;
 mod past;
+mod patterns;
 mod placeholder;
 mod plan_room;
 mod planning;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -10,12 +10,10 @@ use std::sync::{Arc, PoisonError, RwLock};
 use data_encoding::HEXLOWER;
 use futures::{StreamExt, stream};
 use meshwork_base::locked::Locked;
-use meshwork_base::platform::{Beneath, EntryType, OpenWriters, disk_time, is_absent};
-use meshwork_base::text::{DecodeText, decode_text};
+use meshwork_base::platform::{Beneath, OpenWriters, disk_time, is_absent};
 use meshwork_crdt::{CausalContext, Dot, ReplicaId};
 use meshwork_folder::{
-    Content, FolderAge, FolderPath, FolderRecord, FolderRecords, IGNORE_BYTES_MAX, IGNORE_FILE,
-    IgnoreRules, VersionId,
+    Content, FolderAge, FolderPath, FolderRecord, FolderRecords, IgnoreRules, VersionId,
 };
 use meshwork_node::internals::files::FileEntry;
 use meshwork_node::internals::mesh::{derive_key, file_contents};
@@ -33,6 +31,7 @@ use super::content::is_of;
 use super::control::{self, SyncMarker, is_control};
 use super::journal::RecordFile;
 use super::past::PastVersions;
+use super::patterns::{ScannedPatterns, is_kept};
 use super::problem::{FolderFailure, SyncFailure};
 use super::scan::{FolderFiles, FolderScan};
 use super::state::{FolderState, ScannedPart};
@@ -131,7 +130,9 @@ impl OpenFolder {
             runtime: Handle::current(),
             stop,
         };
-        opened.load_ignore_rules()?;
+        let mut patterns = ScannedPatterns::new(opened.files(), opened.ignore_rules());
+        patterns.read(None)?;
+        opened.set_ignore_rules(patterns.rules);
         opened.settle_sent()?;
         Ok(opened)
     }
@@ -146,24 +147,29 @@ impl OpenFolder {
     }
 
     /// Looks at the files in a part of the folder. Programs have written to the `closed` files.
+    ///
+    /// Returns whether the ignore patterns have changed. The scan has then covered the whole folder.
     pub(super) fn scan(
         &self,
         part: ScannedPart,
         closed: BTreeSet<FolderPath>,
-    ) -> Result<(), FolderFailure> {
+    ) -> Result<bool, FolderFailure> {
         self.check()?;
         let _turn = self.directories_turn.write();
         self.state.lock().begin_scan();
-        let ignore = self.ignore_rules();
-        let scan = FolderScan {
+        let mut scan = FolderScan {
             files: self.files(),
-            ignore: &ignore,
+            patterns: ScannedPatterns::new(self.files(), self.ignore_rules()),
             path_bytes_max: Key::NAME_BYTES_MAX - self.target.name.len(),
             clock: &self.lock,
             fresh_from_ns: disk_time(&self.lock)?.saturating_sub(self.disk.tick_ns),
             stop: &self.stop,
         };
-        let found = scan.run(part, closed)?;
+        let is_whole = part.deep.contains(&None);
+        let mut found = scan.run(part, closed.clone())?;
+        if !is_whole && scan.patterns.rules != self.ignore_rules() {
+            found = scan.run(ScannedPart::all(), closed)?;
+        }
         // If the disk was unmounted meanwhile, the files only seem to be absent.
         self.check()?;
         if self.records.is_replaced(&self.folder, &self.disk)? {
@@ -173,10 +179,11 @@ impl OpenFolder {
 
         // The list has a file before it leaves the trash, and thus all that the scan has found.
         let chosen = ChosenFiles::read(&self.folder);
+        let has_new_rules = self.set_ignore_rules(scan.patterns.rules);
         let mut state = self.state.lock();
         state.past.chosen = chosen;
         state.end_scan(found, &self.disk.rules);
-        Ok(())
+        Ok(has_new_rules)
     }
 
     pub(super) fn files(&self) -> FolderFiles<'_> {
@@ -192,62 +199,12 @@ impl OpenFolder {
         Arc::clone(&rules)
     }
 
-    /// Reads the patterns of the folder. Returns whether they have changed.
-    pub(super) fn load_ignore_rules(&self) -> io::Result<bool> {
-        let text = self.read_patterns()?;
-        if self.ignore_rules().text() == text {
-            return Ok(false);
-        }
-        let new = IgnoreRules::new(&text);
-        if let Some(problem) = new.problem() {
-            return Err(bad_patterns(problem));
-        }
-        *self.ignore.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
-        Ok(true)
-    }
-
-    /// Returns the text of the patterns, with that of concurrent versions before it.
-    pub(super) fn read_patterns(&self) -> io::Result<String> {
-        let main = FolderPath::new(IGNORE_FILE.as_bytes()).map_err(io::Error::other)?;
-        let further: Vec<FolderPath> = {
-            let state = self.state.lock();
-            let alike = state
-                .records
-                .agreed
-                .range(main.clone()..)
-                .take_while(|(slot, _)| slot.as_bytes().starts_with(main.as_bytes()));
-            alike
-                .filter(|(_, it)| it.name == main && it.path != main)
-                .map(|(_, it)| it.path.clone())
-                .collect()
-        };
-        let mut text = String::new();
-        for path in further.iter().chain([&main]) {
-            match self.folder.entry(path)?.map(|found| found.kind) {
-                None | Some(EntryType::Directory) => continue,
-                Some(EntryType::Symlink | EntryType::Special) => {
-                    return Err(bad_patterns("links are not followed: replace it by a file"));
-                }
-                Some(EntryType::File) => {}
-            }
-            let mut bytes = Vec::new();
-            self.folder
-                .open_file(path)?
-                .take(IGNORE_BYTES_MAX + 1)
-                .read_to_end(&mut bytes)?;
-            if bytes.len() as u64 > IGNORE_BYTES_MAX {
-                return Err(bad_patterns("it is longer than 1 MiB"));
-            }
-            text += &match decode_text(bytes.clone()) {
-                // Comments may have any encoding, and the parser reports such patterns.
-                Err(DecodeText::Encoding { .. }) => {
-                    String::from_utf8_lossy(&bytes).replace('\u{feff}', "")
-                }
-                decoded => decoded.map_err(bad_patterns)?,
-            };
-            text.push('\n');
-        }
-        Ok(text)
+    /// Takes over the rules that a scan has read. Returns whether they have changed.
+    fn set_ignore_rules(&self, new: Arc<IgnoreRules>) -> bool {
+        let mut rules = self.ignore.write().unwrap_or_else(PoisonError::into_inner);
+        let has_changed = *rules != new;
+        *rules = new;
+        has_changed
     }
 
     /// Changes the marker of the folder.
@@ -295,7 +252,8 @@ impl OpenFolder {
             return (!self.ignore_rules().ignores_folder(&directory)).then(|| directory.marker());
         }
         let name = FolderPath::new(name).ok()?;
-        let is_synced = !is_control(&name) && !self.ignore_rules().ignores(&name);
+        let is_synced =
+            !is_control(&name) && !is_kept(&name) && !self.ignore_rules().ignores(&name);
         is_synced.then_some(name)
     }
 
@@ -402,12 +360,6 @@ impl OpenFolder {
         }
         self.update_marker(|marker| (marker.replica, marker.age) = (own, FolderAge::Joining))
     }
-}
-
-fn bad_patterns(reason: impl std::fmt::Display) -> io::Error {
-    io::Error::other(format!(
-        "nothing is synced until {IGNORE_FILE} is corrected: {reason}"
-    ))
 }
 
 /// Opens a folder on the disk.

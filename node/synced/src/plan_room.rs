@@ -3,9 +3,10 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use meshwork_folder::{FolderPath, IGNORE_FILE, Step};
+use meshwork_folder::{FolderPath, Step};
 
 use super::content::is_short;
+use super::patterns::is_for_patterns;
 
 /// Counts the steps of one plan that read, send or show a file.
 #[derive(Debug)]
@@ -67,15 +68,10 @@ impl<'a> PlanRoom<'a> {
     }
 }
 
-/// Whether a step concerns the file with the ignore patterns.
-pub(super) fn is_for_patterns(step: &Step) -> bool {
-    let is_meant = |path: &FolderPath| path.as_bytes() == IGNORE_FILE.as_bytes();
-    matches!(step, Step::Show(new) if is_meant(&new.name))
-        || step.places().into_iter().any(is_meant)
-}
-
 #[cfg(test)]
 mod tests {
+    use meshwork_folder::IGNORE_FILE;
+
     use super::*;
     use crate::queue::tests::read;
 

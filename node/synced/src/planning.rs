@@ -11,7 +11,8 @@ use meshwork_node::internals::files::time_of;
 
 use super::copies::halves_in;
 use super::open::OpenFolder;
-use super::plan_room::{OmittedSteps, PlanRoom, is_for_patterns};
+use super::patterns::wait_for_patterns;
+use super::plan_room::{OmittedSteps, PlanRoom};
 use super::privacy::PrivateParts;
 use super::state::{FolderState, below};
 
@@ -48,12 +49,7 @@ impl Planning {
         }
         end_judging(&mut state, &plan, omitted);
         self.share_modes(&mut state, &mut plan);
-        // The patterns of other machines apply before any file is sent.
-        if plan.steps.iter().any(is_for_patterns) {
-            plan.steps.retain(|step| {
-                is_for_patterns(step) || !matches!(step, Step::Read(_) | Step::Send(_))
-            });
-        }
+        wait_for_patterns(&mut plan.steps);
         let halves = halves_in(&plan.steps, &state, &self.folder.disk.rules);
         if let Err(error) = state.past.save() {
             tracing::debug!(%error, "the past versions of a folder are stored later");
@@ -99,7 +95,7 @@ impl Planning {
         (plan, room.omitted())
     }
 
-    /// Writes a version again if a user has made its file, or a directory above it, private.
+    /// Writes a version again if a user has closed its file, or a directory above it.
     fn share_modes(&self, state: &mut FolderState, plan: &mut FolderPlan) {
         let mut names = BTreeSet::new();
         for slot in std::mem::take(&mut state.made_private) {

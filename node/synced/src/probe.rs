@@ -4,7 +4,9 @@ use std::fs::File;
 use std::io;
 use std::time::{Duration, UNIX_EPOCH};
 
-use meshwork_base::platform::{Beneath, DiskEntry, set_executable};
+use meshwork_base::platform::{
+    Beneath, DiskEntry, FileAudience, NEEDS_MODES_TO_RESTRICT, set_executable,
+};
 use meshwork_folder::{DiskRules, FileFacts, FileMode, FolderPath};
 
 use crate::control;
@@ -17,8 +19,8 @@ pub(crate) struct ProbedDisk {
     pub(crate) tick_ns: i64,
     /// Whether files keep their numbers.
     has_numbers: bool,
-    /// Whether the mask of the process makes every new file private.
-    pub(crate) is_all_private: bool,
+    /// The users to which the mask of the process opens a new file.
+    pub(crate) usual_audience: FileAudience,
 }
 
 /// The first name has the letter `é` in its short form, the last one in its long form.
@@ -52,13 +54,18 @@ impl ProbedDisk {
                 false => COARSE_TICK_NS,
             },
             has_numbers: folder.has_lasting_numbers(),
-            is_all_private: DiskEntry::of_file(&file)?.is_private,
+            usual_audience: DiskEntry::of_file(&file)?.audience,
         };
         if !probed.rules.is_restricted {
             folder.remove_file(&reserved)?;
         }
         folder.remove_file(&path)?;
         Ok(probed)
+    }
+
+    /// Whether the disk can close a file to other users.
+    pub(crate) const fn can_restrict(&self) -> bool {
+        self.rules.has_modes || !NEEDS_MODES_TO_RESTRICT
     }
 
     /// Returns the facts of a file, as far as the disk stores them.

@@ -320,23 +320,11 @@ impl FolderRunner {
         }
         let scan = off_runtime(move || {
             let begun_ns = disk_time(&folder.lock)? - folder.disk.tick_ns;
-            let has_new_rules = folder.load_ignore_rules()?;
-            if has_new_rules {
-                // Until the files in the mesh are listed again, none of them counts as deleted.
-                folder.state.lock().is_mesh_complete = false;
-            }
-            let part = if has_new_rules {
-                ScannedPart::all()
-            } else {
-                part
-            };
-            folder.scan(part, closed)?;
-            Ok((has_new_rules, begun_ns))
+            Ok((folder.scan(part, closed)?, begun_ns))
         });
         let (has_new_rules, begun_ns) = scan.await?;
         if has_new_rules {
-            self.follower.abort();
-            self.follower = follow(&self.folder, &self.requests);
+            self.follow_anew().await;
         }
         self.deletions.note_scan(now);
         if is_whole {
@@ -351,6 +339,29 @@ impl FolderRunner {
         }
         self.times.is_outdated = true;
         Ok(())
+    }
+
+    /// Lists the files in the mesh again, because other patterns apply to their names.
+    async fn follow_anew(&mut self) {
+        self.follower.abort();
+        drop((&mut self.follower).await);
+
+        let (rules, mut state) = (self.folder.ignore_rules(), self.folder.state.lock());
+        // Until the listing has ended, no file counts as deleted.
+        (state.is_mesh_complete, state.is_reading) = (false, false);
+        let ignored = state
+            .mesh
+            .keys()
+            .filter(|name| match name.marked_directory() {
+                Some(directory) => rules.ignores_folder(&directory),
+                None => rules.ignores(name),
+            });
+        for name in ignored.cloned().collect::<Vec<_>>() {
+            state.note_versions(name, Vec::new());
+        }
+        drop(state);
+
+        self.follower = follow(&self.folder, &self.requests);
     }
 
     /// Shortens the wait for files that were moved into the folder, unless a program still writes.

@@ -6,13 +6,12 @@ use std::io::{self, Read};
 
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::{Beneath, DiskEntry, EntryType, disk_time, is_absent};
-use meshwork_folder::{
-    Content, DiskFile, EntryKind, FileForm, FolderPath, IgnoreRules, PLACEHOLDER,
-};
+use meshwork_folder::{Content, DiskFile, EntryKind, FileForm, FolderPath, PLACEHOLDER};
 use meshwork_node::internals::files::is_of_desktop;
 use tokio_util::sync::CancellationToken;
 
 use super::control::is_control;
+use super::patterns::{ScannedPatterns, is_kept, is_out_of_reach};
 use super::placeholder::{PLACEHOLDER_BYTES_MAX, content_of};
 use super::state::{FolderState, ScannedFiles, ScannedPart};
 use crate::probe::ProbedDisk;
@@ -29,7 +28,7 @@ pub(super) struct FolderFiles<'a> {
 #[derive(Debug)]
 pub(super) struct FolderScan<'a> {
     pub(super) files: FolderFiles<'a>,
-    pub(super) ignore: &'a IgnoreRules,
+    pub(super) patterns: ScannedPatterns<'a>,
     /// The longest path that has room in the name of a key.
     pub(super) path_bytes_max: usize,
     /// A file on the same disk, which shows its time.
@@ -97,18 +96,18 @@ impl FolderFiles<'_> {
 impl FolderScan<'_> {
     /// Looks at a part of the folder. Programs have written to the `closed` files.
     pub(super) fn run(
-        &self,
+        &mut self,
         mut part: ScannedPart,
         closed: BTreeSet<FolderPath>,
     ) -> io::Result<ScannedFiles> {
         // A hint can name a new folder that is ignored.
-        let is_synced = |folder: &Option<FolderPath>| {
-            folder
-                .as_ref()
-                .is_none_or(|it| !self.ignore.ignores_folder(it))
-        };
-        part.flat.retain(is_synced);
-        part.deep.retain(is_synced);
+        for folders in [&mut part.flat, &mut part.deep] {
+            for folder in folders.clone().into_iter().flatten() {
+                if !self.patterns.admits(&folder)? {
+                    folders.remove(&Some(folder));
+                }
+            }
+        }
         let mut found = ScannedFiles {
             doubted: closed,
             ..ScannedFiles::default()
@@ -132,6 +131,7 @@ impl FolderScan<'_> {
             let below = self.look_into(folder.as_ref(), &mut found)?;
             deep.extend(below.into_iter().map(Some));
         }
+        self.patterns.end(&found.part);
         // A file that has changed during the scan, or just before, may change again without
         // getting another time.
         let fresh =
@@ -144,7 +144,7 @@ impl FolderScan<'_> {
 
     /// Looks at the entries of one folder, and returns the folders in it.
     fn look_into(
-        &self,
+        &mut self,
         folder: Option<&FolderPath>,
         found: &mut ScannedFiles,
     ) -> io::Result<Vec<FolderPath>> {
@@ -178,6 +178,14 @@ impl FolderScan<'_> {
             found.left_out.push((folder.clone(), NESTED));
             return Ok(Vec::new());
         }
+        // The names come first, so that a file is never judged by patterns that are older than it.
+        match (self.patterns.read(folder), folder) {
+            (Err(error), Some(folder)) if is_out_of_reach(&error) => {
+                found.left_out.push((folder.clone(), UNREADABLE));
+                return Ok(Vec::new());
+            }
+            (read, _) => read?,
+        }
         found
             .files
             .extend(folder.and_then(|folder| self.files.marker(folder, &names)));
@@ -203,7 +211,7 @@ impl FolderScan<'_> {
             true => EntryKind::Folder,
             false => EntryKind::File,
         };
-        if self.ignore.ignores_entry(&path, kind) {
+        if is_kept(&path) || self.patterns.rules.ignores_entry(&path, kind) {
             return found.ignored.push(path);
         }
         let disk = self.files.disk;
@@ -215,7 +223,7 @@ impl FolderScan<'_> {
             .is_unchecked(&path, entry);
         if is_doubted {
             found.doubted.insert(path.clone());
-            if entry.is_private && disk.rules.has_modes && !disk.is_all_private {
+            if disk.rules.has_modes && entry.audience < disk.usual_audience {
                 found.made_private.push(path.clone());
             }
         }

@@ -3,6 +3,7 @@
 use std::io::Read;
 use std::path::Path;
 
+use meshwork_base::platform::FileAudience;
 use meshwork_crdt::{CausalContext, Dot};
 use meshwork_folder::{
     Content, DiskFile, FileForm, FileVersion, FolderHost, FolderPath, FolderRecord, NewVersion,
@@ -25,10 +26,12 @@ impl OpenFolder {
     /// Writes files of the folder to the mesh, and cancels the records of those that certainly were
     /// not written.
     pub(super) fn send_all(&self, new: &[&NewVersion]) -> Vec<Result<VersionId, SyncFailure>> {
-        let sent = match self.go_on().and_then(|()| self.check_patterns()) {
-            Ok(()) => self.wait_all(new.iter().map(|new| self.write_version(new))),
-            Err(failure) => vec![Err(failure); new.len()],
-        };
+        let may_send = self.go_on();
+        let checked = self.check_patterns(new.iter().map(|new| &new.file.path));
+        let sent = self.wait_all(new.iter().zip(checked).map(async |(new, checked)| {
+            may_send.clone().and(checked)?;
+            self.write_version(new).await
+        }));
         let ended = new.iter().zip(sent).map(|(new, sent)| {
             if sent
                 .as_ref()
@@ -41,25 +44,32 @@ impl OpenFolder {
         ended.collect()
     }
 
-    /// Refuses to send files after the patterns have changed, until a scan has applied them.
-    fn check_patterns(&self) -> Result<(), SyncFailure> {
-        match self.read_patterns()? == self.ignore_rules().text() {
-            true => Ok(()),
-            false => Err(SyncFailure::Changed),
-        }
-    }
-
-    /// Returns the private parts of a new version. Where the disk cannot tell, the earlier version does.
+    /// Returns the private parts of a new version.
     fn private_parts(&self, new: &NewVersion) -> PrivateParts {
         let before = self.state.lock().private_parts(&new.name);
-        let here = || PrivateParts::on_disk(&self.folder, &new.file.path);
-        match (self.disk.rules.has_modes, self.disk.is_all_private) {
-            (true, false) => here(),
-            (true, true) if new.seen.is_empty() && new.instead_of.is_none() => {
-                here().without_directories()
-            }
-            _ => before,
+        if !self.disk.rules.has_modes {
+            return before;
         }
+
+        let here = PrivateParts::on_disk(&self.folder, &new.file.path);
+        if self.disk.usual_audience == FileAudience::All {
+            return here;
+        }
+
+        // The mask of this process closes all files and directories that the sync creates. For these,
+        // only the mesh knows whether a user has closed them.
+        let state = self.state.lock();
+        let is_new = new.seen.is_empty() && new.instead_of.is_none();
+        let earlier = new
+            .instead_of
+            .as_ref()
+            .map(|old| state.private_parts(&old.name));
+        let known = if is_new {
+            here.unless_open_in(&state, &new.name)
+        } else {
+            before.with(earlier.unwrap_or_default())
+        };
+        here.beyond(self.disk.usual_audience).with(known)
     }
 
     /// Writes a file of the folder to the mesh.

@@ -8,9 +8,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use meshwork_base::platform::{
-    Beneath, DiskEntry, FileFlush, disk_time, set_executable, set_private,
+    Beneath, DiskEntry, FileAudience, FileFlush, disk_time, set_executable,
 };
-use meshwork_folder::{DiskFile, FileFacts, FileForm, FileMode, FolderHost, FolderPath, NewFile};
+use meshwork_folder::{
+    Content, DiskFile, FileFacts, FileForm, FileMode, FolderHost, FolderPath, NewFile,
+    placeholder_of, without_placeholder,
+};
 use meshwork_node::internals::files::time_of;
 use meshwork_node::{FileProgress, FileReader, Options};
 use meshwork_store::internals::LentContent;
@@ -127,7 +130,7 @@ impl OpenFolder {
         new.over
             .iter()
             .try_for_each(|over| self.check_unused(over))?;
-        let private = match self.disk.rules.has_modes {
+        let private = match self.disk.can_restrict() {
             true => self.state.lock().private_parts(&new.name),
             false => PrivateParts::NONE,
         };
@@ -161,13 +164,14 @@ impl OpenFolder {
             partial.finish(&temporary.place)?;
             self.contents()?.loans().remember(&partial.lent);
         }
-        if let Some(over) = &new.over {
-            self.folder.copy_permissions(&over.path, &temporary.place)?;
+        let audience = private.of_file(&new.to);
+        if let Some(earlier) = self.earlier_file(new) {
+            self.folder.copy_permissions(&earlier, &temporary.place)?;
+        } else if audience == FileAudience::Group {
+            self.folder.inherit_group(&file, &new.to)?;
         }
         self.set_properties(&file, new)?;
-        if private.has_file(&new.to) {
-            set_private(&file)?;
-        }
+        self.folder.restrict(&temporary.place, audience)?;
         flush.add(&file)?;
         let entry = DiskEntry::of_file(&file)?;
         Ok(StagedFile {
@@ -179,6 +183,20 @@ impl OpenFolder {
             private,
             _lent: partial.map(|it| Arc::clone(&it.lent)),
         })
+    }
+
+    /// Returns the file whose permissions a new one takes: the replaced file, the other form of a
+    /// placeholder, or the version beside which a concurrent one appears.
+    fn earlier_file(&self, new: &NewFile) -> Option<FolderPath> {
+        if let Some(over) = &new.over {
+            return Some(over.path.clone());
+        }
+        let other_form = without_placeholder(&new.to).unwrap_or_else(|| placeholder_of(&new.to));
+        let has_name = |path: &FolderPath| {
+            let known = self.agreed(path);
+            known.is_some_and(|it| it.name == new.name && it.content != Content::DIRECTORY)
+        };
+        [other_form, new.name.clone()].into_iter().find(has_name)
     }
 
     /// Opens the content of a version in the mesh.
@@ -274,8 +292,8 @@ impl OpenFolder {
 
     /// Gives a new file the time and the permissions of its version.
     fn set_properties(&self, file: &File, new: &NewFile) -> io::Result<()> {
-        if self.disk.rules.has_modes && new.form == FileForm::Whole {
-            let mode = match new.version.executable {
+        if self.disk.rules.has_modes {
+            let mode = match new.version.executable && new.form == FileForm::Whole {
                 true => FileMode::Program,
                 false => FileMode::Plain,
             };

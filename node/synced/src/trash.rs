@@ -5,6 +5,7 @@
 
 use std::cmp::Reverse;
 use std::io;
+use std::iter::successors;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{PoisonError, RwLock};
@@ -16,6 +17,7 @@ use meshwork_folder::FolderPath;
 
 use super::chosen;
 use super::control::{self, SyncMarker};
+use super::privacy::close_like;
 use meshwork_base::platform::real_path;
 use meshwork_base::platform::{local_path, mesh_path};
 
@@ -105,7 +107,12 @@ impl FolderTrash {
         }
 
         chosen::add(&self.0, &file.place, &path)?;
+        let above = successors(path.parent(), FolderPath::parent);
+        let missing = above
+            .take_while(|it| matches!(self.0.entry(it), Ok(None)))
+            .count();
         self.0.create_parents(&path)?;
+        close_like(&self.0, (&file.place, &path), missing)?;
         self.0.rename_new(&file.place, &path)?;
         self.0.sync_name(&path)
     }
@@ -137,7 +144,14 @@ pub(super) fn place_for(folder: &Beneath, path: &FolderPath) -> io::Result<Folde
     for number in first..first + ALIKE_MAX {
         let place = control::trashed(&day, path, number);
         match folder.create_parents(&place) {
-            Ok(()) if folder.entry(&place)?.is_none() => return Ok(place),
+            Ok(()) if folder.entry(&place)?.is_none() => {
+                // A restore creates deleted directories with the modes of these.
+                let depth = path.parts().count() - 1;
+                if let Err(error) = close_like(folder, (path, &place), depth) {
+                    tracing::debug!(%place, %error, "a directory of the trash keeps its mode");
+                }
+                return Ok(place);
+            }
             Ok(()) => {}
             // A file has the name of one of these folders.
             Err(error) if is_absent(&error) => {}

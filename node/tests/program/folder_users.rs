@@ -29,7 +29,7 @@ impl Desk {
             .ok(&["folder", "status", self.path(), "--wait", "1m"]);
     }
 
-    fn until_text(&self, name: &str, text: &str) {
+    pub(crate) fn until_text(&self, name: &str, text: &str) {
         eventually(text, || {
             (fs::read_to_string(self.album.join(name)).ok()? == text).then_some(())
         });

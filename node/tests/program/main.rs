@@ -31,6 +31,7 @@ mod fleet;
 mod folder_copies;
 mod folder_household;
 mod folder_neighbours;
+mod folder_privacy;
 mod folder_recovery;
 mod folder_users;
 mod footprint;

@@ -1,22 +1,34 @@
 //! Patterns for files that are not synced.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use ::ignore::gitignore::{Gitignore, GitignoreBuilder};
 use icu_normalizer::ComposingNormalizerBorrowed;
 
 use crate::FolderPath;
 
-/// The patterns of a folder, with the usual ones for files that no other machine needs.
+/// The patterns of a folder and of its directories, with the usual ones for files that no other
+/// machine needs.
 ///
-/// The text has the syntax of a `.gitignore`. The composition of letters does not matter.
-#[derive(Clone, Debug)]
+/// Each text has the syntax of a `.gitignore`, and the nearest directory with a fitting pattern
+/// decides. The composition of letters does not matter.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IgnoreRules {
+    top: Arc<Patterns>,
+    nested: BTreeMap<FolderPath, Arc<Patterns>>,
+}
+
+/// The patterns of one directory.
+#[derive(Debug)]
+struct Patterns {
     text: String,
     /// `None` if the patterns are too large. Everything is ignored then.
     matcher: Option<Gitignore>,
     problem: Option<String>,
 }
 
-/// The file in a synced folder with its patterns. It is synced like all others.
+/// The file with the patterns of its directory. It is synced like all others.
 pub const IGNORE_FILE: &str = ".meshignore";
 
 /// Files that desktops, editors and systems create for themselves, and unfinished downloads.
@@ -59,8 +71,80 @@ impl IgnoreRules {
     /// Parses the text of a folder. Its patterns come after the usual ones, and overrule them.
     #[must_use]
     pub fn new(text: &str) -> Self {
+        Self {
+            top: Arc::new(Patterns::new(USUAL, text)),
+            nested: BTreeMap::new(),
+        }
+    }
+
+    /// Replaces the patterns of a directory, or with `None` those of the folder itself.
+    pub fn set(&mut self, directory: Option<&FolderPath>, text: &str) {
+        match directory {
+            None => self.top = Arc::new(Patterns::new(USUAL, text)),
+            Some(directory) if text.is_empty() => drop(self.nested.remove(directory)),
+            Some(directory) => {
+                let patterns = Arc::new(Patterns::new("", text));
+                self.nested.insert(directory.clone(), patterns);
+            }
+        }
+    }
+
+    /// Returns the reason why a pattern of a directory does not apply. A folder must not send files
+    /// then.
+    #[must_use]
+    pub fn problem(&self, directory: Option<&FolderPath>) -> Option<&str> {
+        self.of(directory)?.problem.as_deref()
+    }
+
+    /// Returns the text from which the patterns of a directory were parsed.
+    #[must_use]
+    pub fn text(&self, directory: Option<&FolderPath>) -> &str {
+        self.of(directory).map_or("", |it| &it.text)
+    }
+
+    /// Returns the directories below the folder that have patterns.
+    pub fn directories(&self) -> impl Iterator<Item = &FolderPath> {
+        self.nested.keys()
+    }
+
+    /// Whether a file is not synced, because of its own name or that of a folder that contains it.
+    #[must_use]
+    pub fn ignores(&self, path: &FolderPath) -> bool {
+        path.parent()
+            .is_some_and(|folder| self.ignores_folder(&folder))
+            || self.ignores_entry(path, EntryKind::File)
+    }
+
+    /// The same for a folder.
+    #[must_use]
+    pub fn ignores_folder(&self, folder: &FolderPath) -> bool {
+        let mut folders = core::iter::successors(Some(folder.clone()), FolderPath::parent);
+        folders.any(|folder| self.ignores_entry(&folder, EntryKind::Folder))
+    }
+
+    /// Whether the patterns fit an entry of a folder that is itself synced.
+    #[must_use]
+    pub fn ignores_entry(&self, path: &FolderPath, kind: EntryKind) -> bool {
+        let path = path.as_bytes();
+        let slashes = (0..path.len())
+            .rev()
+            .filter(|at| path.get(*at) == Some(&b'/'));
+        let mut nested = slashes.filter_map(|at| {
+            let patterns = self.nested.get(path.get(..at)?)?;
+            patterns.verdict(path.get(at + 1..)?, kind)
+        });
+        nested.next().or_else(|| self.top.verdict(path, kind)) == Some(true)
+    }
+
+    fn of(&self, directory: Option<&FolderPath>) -> Option<&Arc<Patterns>> {
+        directory.map_or(Some(&self.top), |it| self.nested.get(it))
+    }
+}
+
+impl Patterns {
+    fn new(usual: &str, text: &str) -> Self {
         let (mut builder, mut problem) = (GitignoreBuilder::new("."), None);
-        let lines = USUAL.lines().chain(text.split('\n').flat_map(split_at_cr));
+        let lines = usual.lines().chain(text.split('\n').flat_map(split_at_cr));
         for line in lines.filter(|line| !line.starts_with('#')) {
             if line.contains(char::REPLACEMENT_CHARACTER) {
                 problem = Some(format!(
@@ -89,61 +173,32 @@ impl IgnoreRules {
         }
     }
 
-    /// Returns the reason why a pattern does not apply. A folder must not send files then.
-    #[must_use]
-    pub fn problem(&self) -> Option<&str> {
-        self.problem.as_deref()
-    }
-
-    /// Returns the text from which the rules were parsed.
-    #[must_use]
-    pub fn text(&self) -> &str {
-        &self.text
-    }
-
-    /// Whether a file is not synced, because of its own name or that of a folder that contains it.
-    #[must_use]
-    pub fn ignores(&self, path: &FolderPath) -> bool {
-        path.parent()
-            .is_some_and(|folder| self.ignores_folder(&folder))
-            || self.ignores_entry(path, EntryKind::File)
-    }
-
-    /// The same for a folder.
-    #[must_use]
-    pub fn ignores_folder(&self, folder: &FolderPath) -> bool {
-        let mut folders = core::iter::successors(Some(folder.clone()), FolderPath::parent);
-        folders.any(|folder| self.ignores_entry(&folder, EntryKind::Folder))
-    }
-
-    /// Whether the patterns fit an entry of a folder that is itself synced.
-    #[must_use]
-    pub fn ignores_entry(&self, path: &FolderPath, kind: EntryKind) -> bool {
+    /// Returns whether the last pattern that fits a path below the directory ignores it, or `None`
+    /// if no pattern fits.
+    fn verdict(&self, path: &[u8], kind: EntryKind) -> Option<bool> {
         let Some(matcher) = &self.matcher else {
-            return true;
+            return Some(true);
         };
-        let (path, is_folder) = (
-            String::from_utf8_lossy(path.as_bytes()),
-            kind == EntryKind::Folder,
-        );
+        let is_folder = kind == EntryKind::Folder;
+        let path = String::from_utf8_lossy(path);
         let path = COMPOSED.normalize(&path);
-        let found = matcher.matched(&*path, is_folder);
-        if !found.is_none() || path.is_ascii() {
-            return found.is_ignore();
+        let mut found = matcher.matched(&*path, is_folder);
+        if found.is_none() && !path.is_ascii() {
+            // The matcher takes `?` for one byte, but it stands for one letter.
+            let narrow = path.replace(|letter: char| !letter.is_ascii(), "\x7f");
+            found = matcher.matched(narrow, is_folder);
         }
-        // The matcher takes `?` for one byte, but it stands for one letter.
-        let narrow = path.replace(|letter: char| !letter.is_ascii(), "\x7f");
-        matcher.matched(narrow, is_folder).is_ignore()
+        (!found.is_none()).then(|| found.is_ignore())
     }
 }
 
-impl PartialEq for IgnoreRules {
+impl PartialEq for Patterns {
     fn eq(&self, other: &Self) -> bool {
         self.text == other.text
     }
 }
 
-impl Eq for IgnoreRules {}
+impl Eq for Patterns {}
 
 /// The kind of an entry of a folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -304,6 +359,21 @@ mod tests {
     }
 
     #[test]
+    fn the_nearest_directory_with_a_fitting_pattern_decides() {
+        let path = |text: &str| FolderPath::new(text.as_bytes()).unwrap();
+        let mut rules = IgnoreRules::new("*.log\nout/\n");
+        rules.set(Some(&path("a")), ".env\n/top\nb/x\n!keep.log\n!*.tmp\n");
+        rules.set(Some(&path("a/b")), "!.env\n");
+        rules.set(Some(&path("out")), "!*\n");
+        for ignored in "a/.env a/c/.env a/top a/b/x a/b/c.log keep.log out/a b.tmp".split(' ') {
+            assert!(rules.ignores(&path(ignored)), "{ignored}");
+        }
+        for synced in ".env ab/.env a/b/.env a/c/top a/c/b/x a/b/keep.log a/b.tmp".split(' ') {
+            assert!(!rules.ignores(&path(synced)), "{synced}");
+        }
+    }
+
+    #[test]
     fn classes_escapes_and_line_ends_are_understood() {
         for (rules, ignored, synced) in [
             ("*.py[cod]", "a.pyc", "a.pyx"),
@@ -321,9 +391,9 @@ mod tests {
                 "{rules}"
             );
         }
-        assert!(IgnoreRules::new("[z-a]").problem().is_some());
-        assert!(IgnoreRules::new("caf\u{fffd}").problem().is_some());
-        assert_eq!(IgnoreRules::new("# caf\u{fffd}").problem(), None);
+        assert!(IgnoreRules::new("[z-a]").problem(None).is_some());
+        assert!(IgnoreRules::new("caf\u{fffd}").problem(None).is_some());
+        assert_eq!(IgnoreRules::new("# caf\u{fffd}").problem(None), None);
     }
 
     #[test]

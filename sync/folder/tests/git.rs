@@ -46,7 +46,7 @@ fn patterns_ignore_the_same_paths_as_in_git() {
     let differences = patterns.iter().enumerate().filter_map(|(at, pattern)| {
         let rules = IgnoreRules::new(pattern);
         let is_unfinished = pattern.replace(r"\\", "").ends_with("\\\n");
-        assert_eq!(rules.problem().is_some(), is_unfinished, "{pattern:?}");
+        assert_eq!(rules.problem(None).is_some(), is_unfinished, "{pattern:?}");
         let path = PATHS.split('|').find(|path| {
             rules.ignores(&FolderPath::new(path.as_bytes()).unwrap())
                 != ignored.contains(&*format!("{at}/{path}"))

@@ -31,9 +31,16 @@ pub struct DiskEntry {
     /// When the file was last renamed, or got other properties.
     pub changed_ns: i64,
     pub inode: u64,
-    /// Whether only the owner has access.
-    pub is_private: bool,
+    pub audience: FileAudience,
     pub is_executable: bool,
+}
+
+/// The widest class of users with any access to an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FileAudience {
+    Owner,
+    Group,
+    All,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -213,13 +220,34 @@ impl Beneath {
         self.parent(path)?.remove_file(path.file_name())
     }
 
-    /// Gives a new file the permissions of the file that it will replace, if that still exists.
+    /// Gives a new file the permissions of the file that it will replace, if that still exists. On
+    /// Unix, these are the owner, the group, the mode, the access control list and the extended
+    /// attributes.
     pub fn copy_permissions(&self, from: &FolderPath, to: &FolderPath) -> io::Result<()> {
-        if self.entry(from)?.is_none() {
+        if self
+            .entry(from)?
+            .is_none_or(|it| it.kind != EntryType::File)
+        {
             return Ok(());
         }
         let (old, new) = (self.parent(from)?, self.parent(to)?);
         old.copy_permissions(from.file_name(), &new, to.file_name())
+    }
+
+    /// Gives a new file the group that it would have got if it had been created at its final path.
+    pub fn inherit_group(&self, file: &File, to: &FolderPath) -> io::Result<()> {
+        match (self.parent(to), to.parent()) {
+            (Err(error), Some(folder)) if is_absent(&error) => self.inherit_group(file, &folder),
+            (opened, _) => opened?.pass_group_on(file),
+        }
+    }
+
+    /// Takes all access to a file or folder from the users outside of an audience.
+    pub fn restrict(&self, path: &FolderPath, audience: FileAudience) -> io::Result<()> {
+        if audience == FileAudience::All {
+            return Ok(());
+        }
+        self.parent(path)?.restrict(path.file_name(), audience)
     }
 
     /// Keeps other users away from the files that move into a folder.

@@ -60,8 +60,8 @@ pub use {
     flush::*,
     names::*,
     system::{
-        HAS_CHANGE_TIMES, OpenDirectory, OpenWriters, disk_time, is_absent, set_executable,
-        set_private,
+        HAS_CHANGE_TIMES, NEEDS_MODES_TO_RESTRICT, OpenDirectory, OpenWriters, disk_time,
+        is_absent, set_executable,
     },
 };
 

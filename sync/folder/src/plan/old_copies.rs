@@ -147,7 +147,7 @@ impl<'a> Planner<'a> {
         let mut versions = self.view.mesh.get(&change.name).into_iter().flatten();
         // Under another name, the patterns would no longer protect the files of this folder.
         if versions.any(|it| it.modified_ms > modified_ms)
-            && change.name.as_bytes() != IGNORE_FILE.as_bytes()
+            && change.name.file_name() != IGNORE_FILE.as_bytes()
         {
             let label = label(Some("old copy"), modified_ms);
             change.name = self.further_path(&change.name, &label, FileForm::Whole);

@@ -1,6 +1,8 @@
 //! Linux.
 
 #[cfg(feature = "folders")]
+mod access;
+#[cfg(feature = "folders")]
 mod disks;
 mod machine;
 mod network;
@@ -14,6 +16,8 @@ mod writers;
 
 use std::fs::File;
 
+#[cfg(feature = "folders")]
+pub(super) use access::*;
 #[cfg(feature = "folders")]
 pub(super) use disks::*;
 #[cfg(feature = "program")]

@@ -1,6 +1,8 @@
 //! macOS.
 
 #[cfg(feature = "folders")]
+mod access;
+#[cfg(feature = "folders")]
 mod disks;
 #[cfg(feature = "program")]
 mod process_tree;
@@ -11,6 +13,8 @@ mod writers;
 
 use std::fs::File;
 
+#[cfg(feature = "folders")]
+pub(super) use access::*;
 #[cfg(feature = "folders")]
 pub(super) use disks::*;
 #[cfg(feature = "program")]

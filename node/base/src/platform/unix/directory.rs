@@ -12,6 +12,7 @@ use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat, Timespec, Timestamp
 use rustix::io::Errno;
 
 use super::files::{flush_open_folder, lacks_support};
+use super::permissions::{SHARED, audience_of};
 use crate::platform::beneath::{DiskEntry, EntryType, FileUse};
 
 /// An open directory.
@@ -21,8 +22,6 @@ pub struct OpenDirectory(pub(crate) File);
 /// Whether [`DiskEntry::changed_ns`] reveals a change that keeps the length and the date.
 pub const HAS_CHANGE_TIMES: bool = true;
 
-/// The permissions of all users except the owner.
-const SHARED: Mode = Mode::RWXG.union(Mode::RWXO);
 /// The bits that make a file a program.
 const EXECUTABLE: Mode = Mode::XUSR.union(Mode::XGRP).union(Mode::XOTH);
 const READABLE: Mode = Mode::RUSR.union(Mode::RGRP).union(Mode::ROTH);
@@ -51,7 +50,7 @@ impl DiskEntry {
             accessed_ns: nanoseconds(found.st_atime, found.st_atime_nsec),
             changed_ns: nanoseconds(found.st_ctime, found.st_ctime_nsec),
             inode: found.st_ino,
-            is_private: !mode.intersects(SHARED),
+            audience: audience_of(mode),
             is_executable: mode.intersects(EXECUTABLE),
         }
     }
@@ -136,16 +135,6 @@ impl OpenDirectory {
         }
     }
 
-    /// Copies a mode, without the right to run the file as its owner.
-    pub(crate) fn copy_permissions(&self, from: &[u8], target: &Self, to: &[u8]) -> io::Result<()> {
-        let found = rustix::fs::statat(&self.0, from, AtFlags::SYMLINK_NOFOLLOW)?;
-        let mode = Mode::from_raw_mode(found.st_mode) & (Mode::RWXU | SHARED);
-        Ok(rustix::fs::fchmod(
-            target.open_file(to, FileUse::Read)?,
-            mode,
-        )?)
-    }
-
     pub(crate) fn remove_file(&self, name: &[u8]) -> io::Result<()> {
         Ok(rustix::fs::unlinkat(&self.0, name, AtFlags::empty())?)
     }
@@ -176,15 +165,6 @@ const FOLDER: OFlags = OFlags::RDONLY
     .union(OFlags::DIRECTORY)
     .union(OFlags::NOFOLLOW)
     .union(OFlags::CLOEXEC);
-
-/// Takes all permissions for an open file or folder from users other than its owner.
-pub fn set_private(file: &File) -> io::Result<()> {
-    let found = Mode::from_raw_mode(rustix::fs::fstat(file)?.st_mode);
-    match !found.intersects(SHARED) {
-        true => Ok(()),
-        false => Ok(rustix::fs::fchmod(file, found - SHARED)?),
-    }
-}
 
 /// Makes an open file a program for all users that may read it, or an ordinary file.
 pub fn set_executable(file: &File, mode: FileMode) -> io::Result<()> {

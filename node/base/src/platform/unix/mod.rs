@@ -7,6 +7,8 @@ mod files;
 pub mod keeper;
 mod machine;
 mod owners;
+#[cfg(feature = "folders")]
+pub(super) mod permissions;
 #[cfg(feature = "program")]
 mod program;
 
@@ -16,5 +18,7 @@ pub use files::*;
 pub use machine::*;
 pub(super) use owners::explain_denial;
 pub use owners::owner_warning;
+#[cfg(feature = "folders")]
+pub use permissions::NEEDS_MODES_TO_RESTRICT;
 #[cfg(feature = "program")]
 pub use program::*;

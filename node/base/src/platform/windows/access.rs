@@ -129,6 +129,22 @@ pub(super) fn copy_list(from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
+/// Gives a synced entry the list of a key, unless it has a closed list of its own. Setting the list
+/// of a directory visits all entries below it.
+#[cfg(feature = "folders")]
+pub(super) fn restrict(path: &Path, inheritance: &str) -> io::Result<()> {
+    let list = match wrappers::GetNamedSecurityInfo(path, SE_FILE_OBJECT, SecurityInformation::Dacl)
+    {
+        Err(error) if is_one_of(&error, UNSUPPORTED) => return Ok(()),
+        list => list?,
+    };
+    let is_own = text_of(&list)?.is_some_and(|it| it.starts_with("D:P"));
+    if is_own && !has_reader(&list, &ALL_USERS)? {
+        return Ok(());
+    }
+    protect_if_allowed(path, inheritance)
+}
+
 /// Returns the equivalent Unix mode if all users may read a file.
 pub fn exposed_mode(file: &File) -> io::Result<Option<u32>> {
     let found = match wrappers::GetSecurityInfo(file, SE_FILE_OBJECT, SecurityInformation::Dacl) {

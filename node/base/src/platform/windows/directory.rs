@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 use meshwork_folder::is_name_on_windows;
 use winsafe::co::{ERROR, FILE_ATTRIBUTE, FILE_FLAG, FILE_SHARE};
 
-use super::access::copy_list;
+use super::access::{copy_list, restrict};
 use super::files::{flush_folder, is_one_of, number_of, os_error, rename, retry_held};
-use crate::platform::beneath::{DiskEntry, EntryType, FileUse};
+use crate::platform::beneath::{DiskEntry, EntryType, FileAudience, FileUse};
 
 /// An open directory.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ impl DiskEntry {
             accessed_ns: nanoseconds(found.last_access_time()),
             changed_ns: nanoseconds(found.last_write_time()),
             inode: number_of(file)?.1,
-            is_private: false,
+            audience: FileAudience::All,
             is_executable: false,
         })
     }
@@ -166,6 +166,21 @@ impl OpenDirectory {
             Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
             copied => copied,
         }
+    }
+
+    /// Does nothing, because the group of a file decides no access.
+    pub(crate) const fn pass_group_on(&self, _: &File) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Makes an entry private for either audience, because no group here stands for the Unix group.
+    pub(crate) fn restrict(&self, name: &[u8], _: FileAudience) -> io::Result<()> {
+        let path = self.path_of(name)?;
+        let found = fs::symlink_metadata(&path)?;
+        if found.is_symlink() {
+            return Err(ErrorKind::NotADirectory.into());
+        }
+        restrict(&path, if found.is_dir() { "OICI" } else { "" })
     }
 
     pub(crate) fn remove_file(&self, name: &[u8]) -> io::Result<()> {

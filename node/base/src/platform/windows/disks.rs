@@ -15,6 +15,9 @@ use crate::platform::{Beneath, DiskEntry};
 /// Whether [`DiskEntry::changed_ns`] reveals a change that keeps the length and the date.
 pub const HAS_CHANGE_TIMES: bool = false;
 
+/// Whether only a disk that stores modes can close a file to other users.
+pub const NEEDS_MODES_TO_RESTRICT: bool = false;
+
 /// Finds the files that local programs have open for writing.
 #[derive(Debug, Default)]
 pub struct OpenWriters(());
@@ -73,14 +76,6 @@ pub fn disk_time(file: &File) -> io::Result<i64> {
 
 /// Fails, because files have no modes.
 pub fn set_executable(_: &File, _: FileMode) -> io::Result<()> {
-    Err(no_modes())
-}
-
-/// Fails, because files have no modes.
-pub fn set_private(_: &File) -> io::Result<()> {
-    Err(no_modes())
-}
-
-fn no_modes() -> io::Error {
-    io::Error::new(io::ErrorKind::Unsupported, "Windows has no file modes")
+    let reason = "Windows has no file modes";
+    Err(io::Error::new(io::ErrorKind::Unsupported, reason))
 }
