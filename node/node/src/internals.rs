@@ -199,6 +199,7 @@ pub mod sagas {
 
 pub mod settings {
     pub use crate::setup::settings::backup::BackupSettings;
+    pub use crate::setup::settings::sagas::SagaSettings;
 }
 
 pub mod spans {

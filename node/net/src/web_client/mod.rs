@@ -6,6 +6,7 @@ pub(crate) mod trust;
 
 use std::fmt::Display;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use meshwork_base::locked::Locked;
 use tokio::time::{Instant, timeout_at};
 
 use crate::WebProxies;
-use crate::web_client::connection::WebConnection;
+use crate::web_client::connection::{WebConnection, reach, reach_at};
 use crate::web_client::repeatable::IdleConnection;
 use crate::web_client::trust::machine_trust;
 
@@ -29,6 +30,8 @@ pub struct WebClient {
     tls: Arc<OnceLock<Option<Arc<ClientConfig>>>>,
     proxies: Option<Arc<WebProxies>>,
     idle: Arc<Locked<Vec<IdleConnection>>>,
+    /// The addresses of the server, if the caller has resolved its name.
+    addresses: Option<Vec<SocketAddr>>,
 }
 
 /// The answer of a server.
@@ -59,6 +62,17 @@ impl WebClient {
     pub fn with_proxies() -> Self {
         Self {
             proxies: Some(Arc::new(WebProxies::of_environment())),
+            ..Self::default()
+        }
+    }
+
+    /// Returns a client that connects directly to these addresses, whatever the name in a URL resolves
+    /// to by then. A caller can thus judge the addresses first.
+    #[must_use]
+    pub fn at(&self, addresses: Vec<SocketAddr>) -> Self {
+        Self {
+            tls: Arc::clone(&self.tls),
+            addresses: Some(addresses),
             ..Self::default()
         }
     }
@@ -102,7 +116,11 @@ impl WebClient {
     async fn connect(&self, url: &Uri) -> io::Result<WebConnection> {
         let has_tls = url.scheme_str() == Some("https");
         let tls = has_tls.then(|| self.trust()).transpose()?;
-        WebConnection::open(url, self.proxies.as_deref(), tls).await
+        let stream = match &self.addresses {
+            Some(addresses) => reach_at(url, addresses).await?,
+            None => reach(url, self.proxies.as_deref()).await?,
+        };
+        WebConnection::open(url, stream, tls).await
     }
 
     fn trust(&self) -> io::Result<Arc<ClientConfig>> {

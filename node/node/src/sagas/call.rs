@@ -8,20 +8,22 @@ use futures::future::BoxFuture;
 use http_body_util::Full;
 use hyper::http::{Method, Request, StatusCode, Uri, header};
 use meshwork_net::web_client::{FailAsk, WebAnswer, WebClient};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::definition::{StepAction, StepCall};
 use super::plan::{StepEnd, StepWay};
+use super::reach::{SagaReach, resolve};
 use super::run::StepHands;
 use super::services::{CalledServices, ServiceHealth};
 use super::step::{RESULT_BYTES_MAX, StepRun, as_result};
 
 /// Calls services over HTTP, with or without TLS. It does not follow redirects, and reads no more
 /// of a response than is stored.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct ServiceCaller {
     web: WebClient,
     services: CalledServices,
+    reach: SagaReach,
 }
 
 /// Maximum number of characters of an error response that are reported.
@@ -47,6 +49,14 @@ impl StepHands for ServiceCaller {
 }
 
 impl ServiceCaller {
+    pub(super) fn new(reach: SagaReach) -> Self {
+        Self {
+            web: WebClient::default(),
+            services: CalledServices::default(),
+            reach,
+        }
+    }
+
     async fn call(&self, call: &StepCall, run: &StepRun) -> StepEnd {
         let patience = run.definition().timeout();
         let wrong = |error| StepEnd::Refused(format!("the request is not valid: {error}"));
@@ -61,11 +71,17 @@ impl ServiceCaller {
             Err(why) => return StepEnd::NotDone(why),
         };
         let deadline = Instant::now() + patience;
-        let (end, health) = match self
-            .web
-            .ask((&url, request), deadline, RESULT_BYTES_MAX)
-            .await
-        {
+        let resolved = timeout_at(deadline, resolve(&url)).await;
+        let asked = match resolved.unwrap_or_else(|late| Err(late.into())) {
+            Ok(addresses) => match self.reach.admit(addresses).map(|it| self.web.at(it)) {
+                Ok(web) => web.ask((&url, request), deadline, RESULT_BYTES_MAX).await,
+                Err(why) => return StepEnd::Refused(why),
+            },
+            Err(error) => Err(FailAsk::Unreached(format!(
+                "{url} cannot be reached: {error}"
+            ))),
+        };
+        let (end, health) = match asked {
             Ok(answer) => (judge(&answer, run), health(&answer)),
             Err(FailAsk::Unreached(why)) => {
                 (StepEnd::NotDone(why.clone()), ServiceHealth::Fails(why))

@@ -16,6 +16,7 @@ pub(crate) mod definition;
 pub(crate) mod handle;
 pub(crate) mod held;
 pub(crate) mod plan;
+mod reach;
 pub(crate) mod records;
 pub(crate) mod restore;
 pub(crate) mod run;

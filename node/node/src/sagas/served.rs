@@ -1,6 +1,7 @@
 //! Sagas that consist of HTTP requests. Nodes run them by themselves.
 #![allow(missing_docs, clippy::missing_errors_doc, reason = "internal")]
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use meshwork_base::wall_clock;
@@ -12,9 +13,11 @@ use tokio::time::sleep;
 use super::call::ServiceCaller;
 use super::definition::SagaDefinition;
 use super::handle::{NewSaga, SagaError, Sagas};
+use super::reach::SagaReach;
 use super::records::{NAMESPACE, SagaId, calls_lane};
 use super::worker::{SagaChoice, SagaWorker, TTL};
 use crate::mesh::Mesh;
+use crate::setup::settings::sagas::SagaSettings;
 use crate::strong::{Lease, StrongFailure};
 
 /// Runs sagas that were started through an API server of this node. On a voter, which stays on, it
@@ -37,10 +40,11 @@ const LOOKS: [(u32, Duration); 2] = [
 const AGAIN: Duration = Duration::from_secs(1);
 
 impl CallRunner {
-    pub fn new(mesh: &Mesh) -> Self {
+    /// Returns the runner of the API server that listens on `api`.
+    pub fn new(mesh: &Mesh, api: SocketAddr, settings: SagaSettings) -> Self {
         Self {
             sagas: mesh.sagas(),
-            caller: ServiceCaller::default(),
+            caller: ServiceCaller::new(SagaReach::new(mesh, api, settings)),
             lease: Mutex::default(),
             wanted: Notify::new(),
         }

@@ -16,6 +16,7 @@ use meshwork_net::{ReadCertificate, WebCertificate, WebDoor, WebWire};
 use meshwork_node::Mesh;
 use meshwork_node::internals::mesh::is_encrypted;
 use meshwork_node::internals::mesh::node_span;
+use meshwork_node::internals::settings::SagaSettings;
 use meshwork_store::{explained, write_atomically};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -269,6 +270,9 @@ impl Http {
             faults: opening.faults,
             gate: opening.gate,
             sign_in: opening.sign_in,
+            address,
+            // Settings that cannot be read allow nothing.
+            sagas: SagaSettings::read(&opening.folder).unwrap_or_default(),
             tasks,
             stop: stop.clone(),
         };

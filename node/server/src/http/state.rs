@@ -1,6 +1,7 @@
 //! The state that all requests share.
 
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,6 +14,7 @@ use meshwork_node::Mesh;
 use meshwork_node::internals::driver::Limits;
 use meshwork_node::internals::mesh::{Departure, client_limits, depart, user_of};
 use meshwork_node::internals::sagas::CallRunner;
+use meshwork_node::internals::settings::SagaSettings;
 use meshwork_node::strong::Ids;
 use meshwork_protocol::Status;
 use tokio::sync::{Mutex, Semaphore, oneshot};
@@ -92,6 +94,9 @@ pub(super) struct DoorPlan {
     pub(super) faults: bool,
     pub(super) gate: Gate,
     pub(super) sign_in: Option<SignInConfig>,
+    /// The address on which the server listens.
+    pub(super) address: SocketAddr,
+    pub(super) sagas: SagaSettings,
     pub(super) tasks: DoorTasks,
     pub(super) stop: CancellationToken,
 }
@@ -138,7 +143,7 @@ impl Door {
             webdav: DavState::default(),
             jobs: JobsAtWork::default(),
             steps: StepsAtWork::default(),
-            calls: CallRunner::new(&mesh),
+            calls: CallRunner::new(&mesh, plan.address, plan.sagas),
             leaving: AtomicBool::new(false),
         });
         Self { state, mesh }

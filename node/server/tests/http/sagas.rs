@@ -7,8 +7,9 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufStream};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::Home;
+use crate::apps::Apps;
 use crate::strong::told;
+use crate::{Home, Http, HttpConfig, Settings};
 
 /// A request to a service: the path, the head in lower case, and the body.
 type Asked = (String, String, Value);
@@ -99,6 +100,56 @@ async fn end(home: &Home, run: &str) -> Value {
         }
         seen = status["revision"].clone();
     }
+}
+
+#[tokio::test]
+async fn a_saga_calls_the_api_of_its_node_only_if_the_settings_allow_it() {
+    let home = Home::voting().await;
+    let apps = Apps::open(&home);
+    let call = |url: String| json!([{ "name": "ask", "do": { "url": url, "method": "GET" } }]);
+    let (port, apps_port) = (home.http.address().port(), apps.0.address().port());
+    let places = [
+        format!("127.0.0.1:{port}"),
+        format!("localhost:{port}"),
+        format!("127.0.0.1:{apps_port}"),
+    ];
+    for (run, place) in places.iter().enumerate() {
+        begin(
+            &home,
+            &run.to_string(),
+            call(format!("http://{place}/health")),
+        )
+        .await;
+        let status = end(&home, &run.to_string()).await;
+        let why = status["undone_because"].as_str().unwrap_or_default();
+        assert!(why.contains("`sagas_call_own_api = true`"), "{status}");
+    }
+    apps.0.stop().await;
+    home.http.stop().await;
+
+    let folder = home.folder.path();
+    let text = std::fs::read_to_string(Settings::path(folder)).unwrap();
+    std::fs::write(
+        Settings::path(folder),
+        format!("sagas_call_own_api = true\n{text}"),
+    )
+    .unwrap();
+    Settings::read(folder).unwrap().write(folder).unwrap();
+    let config = HttpConfig {
+        folder: folder.into(),
+        listen: "127.0.0.1:0".parse().unwrap(),
+        faults: false,
+    };
+    let http = Http::start(home.mesh.clone(), config).unwrap();
+    let home = Home { http, ..home };
+    begin(
+        &home,
+        "allowed",
+        call(format!("{}/health", home.http.url())),
+    )
+    .await;
+    assert_eq!(end(&home, "allowed").await["state"], "done");
+    home.close().await;
 }
 
 #[tokio::test]

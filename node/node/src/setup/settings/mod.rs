@@ -4,6 +4,7 @@
 
 pub(crate) mod backup;
 mod role;
+pub(crate) mod sagas;
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,6 +22,10 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use self::backup::BackupSettings;
+use self::sagas::SagaSettings;
+
+/// The settings of a file: the fields of [`Settings`], the further switches, and the backup.
+type AllSettings = (Settings, (MemberDuties, SagaSettings), BackupSettings);
 
 /// The settings of a node.
 ///
@@ -333,7 +338,7 @@ impl Settings {
     /// # Errors
     /// [`ReadSettings`] if the file cannot be read or has an error.
     pub fn read_with_role(folder: &Path) -> Result<(Self, MemberRole), ReadSettings> {
-        Self::read_all(folder).map(|(settings, duties, _)| (settings, duties.role))
+        Self::read_all(folder).map(|(settings, (duties, _), _)| (settings, duties.role))
     }
 
     /// Returns the tier that the setting `cold` gives.
@@ -341,10 +346,10 @@ impl Settings {
     /// # Errors
     /// [`ReadSettings`] if the file cannot be read or has an error.
     pub fn read_tier(folder: &Path) -> Result<MemberTier, ReadSettings> {
-        Self::read_all(folder).map(|(_, duties, _)| duties.tier)
+        Self::read_all(folder).map(|(_, (duties, _), _)| duties.tier)
     }
 
-    fn read_all(folder: &Path) -> Result<(Self, MemberDuties, BackupSettings), ReadSettings> {
+    fn read_all(folder: &Path) -> Result<AllSettings, ReadSettings> {
         let path = Self::path(folder);
         let bytes = match std::fs::read(&path) {
             Ok(bytes) => bytes,
@@ -360,8 +365,9 @@ impl Settings {
         };
         let parse = |text: &str| {
             let (duties, rest) = role::split(text)?;
+            let (sagas, rest) = SagaSettings::split(&rest)?;
             let (backup, rest) = BackupSettings::split(&rest)?;
-            Self::parse(&rest).map(|settings| (settings, duties, backup))
+            Self::parse(&rest).map(|settings| (settings, (duties, sagas), backup))
         };
         let source = match parse(&text) {
             Ok(settings) => return Ok(settings),
@@ -403,7 +409,8 @@ impl Settings {
 
     fn write_with_duties(&self, folder: &Path, duties: MemberDuties) -> io::Result<()> {
         let backup = BackupSettings::read(folder).unwrap_or_default();
-        let text = role::lines(duties) + &backup.lines() + &self.to_toml();
+        let sagas = SagaSettings::read(folder).unwrap_or_default();
+        let text = role::lines(duties) + &sagas.lines() + &backup.lines() + &self.to_toml();
         let path = Self::path(folder);
         let written = write_atomically(&path, text.as_bytes());
         written.map_err(|error| explained(&path, error))

@@ -30,12 +30,7 @@ pub(super) fn split(text: &str) -> Result<(MemberDuties, String), toml::de::Erro
         cold,
     } = toml::from_str(text)?;
     let mut rest = text.to_owned();
-    let mut take = |value: Spanned<bool>| {
-        let end = value.span().end;
-        let start = text[..end].rfind('\n').map_or(0, |at| at + 1);
-        rest.replace_range(start..end, &" ".repeat(end - start));
-        value.into_inner()
-    };
+    let mut take = |value| take_line(&mut rest, value);
 
     let tier = match cold.is_some_and(&mut take) {
         true => MemberTier::Cold,
@@ -52,6 +47,14 @@ pub(super) fn split(text: &str) -> Result<(MemberDuties, String), toml::de::Erro
         }
     };
     Ok((MemberDuties { role, tier }, rest))
+}
+
+/// Returns the value of a switch, and blanks its line in the text.
+pub(super) fn take_line(text: &mut String, value: Spanned<bool>) -> bool {
+    let end = value.span().end;
+    let start = text[..end].rfind('\n').map_or(0, |at| at + 1);
+    text.replace_range(start..end, &" ".repeat(end - start));
+    value.into_inner()
 }
 
 /// Returns the lines for the duties. The defaults have none, so that earlier releases can read the file.
