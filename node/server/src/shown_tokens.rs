@@ -43,13 +43,18 @@ impl ShownTokens {
     /// Whether this is the token in the data folder or one for the dashboard, which grant everything.
     pub(super) fn is_owner(&self, shown: &str) -> bool {
         if !shown.starts_with(DASHBOARD) {
-            return self.owner.opens(shown.as_bytes());
+            return self.is_of_data_folder(shown);
         }
         let (hash, now_ms) = (blake3::hash(shown.as_bytes()), wall_clock::now_ms());
         self.dashboards
             .lock()
             .iter()
             .any(|(known, until_ms)| *known == hash && now_ms < *until_ms)
+    }
+
+    /// Whether this is the token in the data folder, which proves access to the files of the node.
+    pub(super) fn is_of_data_folder(&self, shown: &str) -> bool {
+        self.owner.opens(shown.as_bytes())
     }
 
     /// Returns a new token for the dashboard. If `shown` is such a token, the new one replaces it,
@@ -60,7 +65,7 @@ impl ShownTokens {
         let (hash, mut known) = (blake3::hash(shown.as_bytes()), self.dashboards.lock());
         let until_ms = match known.iter().position(|(known, _)| *known == hash) {
             Some(at) => known.remove(at).1,
-            None if self.owner.opens(shown.as_bytes()) => wall_clock::now_ms() + DASHBOARD_MS,
+            None if self.is_of_data_folder(shown) => wall_clock::now_ms() + DASHBOARD_MS,
             None => {
                 let message = "this needs the token in the data folder: run `meshwork open`";
                 return Err(DoorFailure::forbidden("not_granted", message));

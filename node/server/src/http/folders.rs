@@ -1,7 +1,7 @@
 //! `/v1/folders`: folders of this machine that are in sync with files in the mesh.
 //!
-//! Only the API for programs on this machine has them, because it gives access to the files of the
-//! node's user.
+//! These routes give access to the files of the node's user. They therefore accept only `door.token`,
+//! and only on the API for programs on this machine.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -62,6 +62,16 @@ pub(super) struct RewindQuery {
 pub(super) const CHANGES: &[&str] = &[
     "pause", "resume", "stop", "confirm", "undo", "fetch", "free", "resolve", "scan",
 ];
+
+/// Refuses a request for any route of folders, unless it shows the token in the data folder.
+pub(super) fn check_token(door: &Door, path: &str, shown: Option<&str>) -> Result<(), DoorFailure> {
+    let is_owner = || shown.is_some_and(|it| door.tokens.is_of_data_folder(it));
+    if !path.starts_with("/v1/folders") || door.gate.has_page() || is_owner() {
+        return Ok(());
+    }
+    let message = "only the token in the data folder's file door.token controls synced folders: run `meshwork folder` on the machine of the node";
+    Err(DoorFailure::forbidden("not_granted", message))
+}
 
 pub(super) async fn list(door: Door) -> JsonResult<SyncedFolderList> {
     let folders = folders_of(&door)?.list(&door.mesh).await?;

@@ -27,7 +27,7 @@ use super::rest::{Rest, Sent, throw_away};
 use super::routes::{self, ApiRoute};
 use super::tally::RouteClass;
 use super::users::UserWrite;
-use super::{Door, DoorFailure, links, projects, webdav};
+use super::{Door, DoorFailure, folders, links, projects, webdav};
 use crate::failure::FailureClass;
 use crate::link_line::STREAM_PATH;
 
@@ -186,6 +186,7 @@ async fn admit<B>(
         Err(refused) if class == RouteClass::Socket => Access::Nobody(refused.message),
         access => access?,
     };
+    folders::check_token(door, route.map_or("", |it| it.path), shown.as_deref())?;
     door.users.note(&access);
     *write = route.and_then(|route| UserWrite::of(&access, route, request));
     let refusal = |refused| DoorFailure::no_permit(refused, "open requests");

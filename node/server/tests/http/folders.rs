@@ -76,6 +76,29 @@ async fn folders_that_cannot_be_synced_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_the_token_in_the_data_folder_controls_folders() {
+    let (mut home, album) = (Home::open().await, tempfile::tempdir().unwrap());
+    let (admin, _) = token(&home, "admin", &json!({"admin": true})).await;
+    let link = home.change("/v1/dashboard", "").await.to_string();
+    let dashboard = link[link.find("mwd_").unwrap()..][..68].to_owned();
+
+    let folder = json!({"folder": album.path(), "target": "photos"}).to_string();
+    for shown in [admin, dashboard] {
+        home.token = shown;
+        home.read("/v1/status").await;
+        home.refuses(&[
+            ("GET /v1/folders", "", "403 not_granted"),
+            ("GET /v1/folders/rewind", "", "403 not_granted"),
+            ("POST /v1/folders", &folder, "403 not_granted"),
+            ("POST /v1/folders/stop", "{}", "403 not_granted"),
+        ])
+        .await;
+    }
+    assert_eq!(std::fs::read_dir(album.path()).unwrap().count(), 0);
+    home.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn a_folder_is_not_in_sync_while_its_node_lacks_the_grant() {
     let (home, album) = (Home::open().await, tempfile::tempdir().unwrap());

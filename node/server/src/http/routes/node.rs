@@ -308,8 +308,8 @@ routes! {
     /// Create an address that opens the dashboard, signed in
     ///
     /// This needs the token in `door.token`, or that of an earlier address, which then ends. The new
-    /// token begins with `mwd_`. It grants everything on this API server, for a day or until the node
-    /// stops.
+    /// token begins with `mwd_`. It grants everything on this API server except synced folders, for a
+    /// day or until the node stops.
     POST "/v1/dashboard" => dashboard::link, Node, Machine, About::default()
         .answer::<DashboardLink>("The address.");
 
@@ -391,8 +391,9 @@ routes! {
 
     /// List the folders of this machine that are in sync with files in the mesh
     ///
-    /// Only the API for programs on the machine of the node has the routes of folders.
-    GET "/v1/folders" => folders::list, Node, Everywhere(Read), About::default()
+    /// The routes of folders accept only the token in `door.token`, on the API for programs on the
+    /// machine of the node.
+    GET "/v1/folders" => folders::list, Node, Machine, About::default()
         .answer::<SyncedFolderList>("The folders with their states.");
 
     /// Keep a folder in sync
