@@ -100,7 +100,7 @@ struct LimitArgs {
     /// Allow reading keys that begin with this; '*' for all; can be repeated
     #[arg(long, value_parser = keys, value_name = "KEYS")]
     read: Vec<String>,
-    /// With `partial`, it learns nothing about members with which it shares no key; unchanged by default
+    /// With `partial`, it learns nothing about members with which it shares no key; this is the default for a member without limits, and a limited one keeps its kind
     #[arg(long, value_parser = ["whole", "partial"], value_name = "KIND", conflicts_with = "everything")]
     member_list: Option<String>,
     /// Remove all limits

@@ -34,7 +34,7 @@ Examples:
   meshwork invite
   meshwork invite --expires 10m | ssh cellar meshwork join -
   meshwork invite --write notes/ --read stats/
-  meshwork invite --write shops/3/ --member-list partial
+  meshwork invite --write notes/ --member-list whole
   meshwork invite --leaf --uses 10000 --expires 365d --write 'fleet/{id}/' --read config/
   meshwork invite --leaf --uses 500 --append 'readings/{name}/' --write 'state/{name}/' --read 'config/{group}/'
   meshwork invite --leaf --uses 20 --write shops/3/ --via shop-3
@@ -50,7 +50,7 @@ pub(crate) struct InviteArgs {
     /// Limit the new machine to reading keys that begin with this; can be repeated
     #[arg(long, value_parser = keys, value_name = "KEYS")]
     read: Vec<String>,
-    /// With `partial`, the limited machine learns nothing about members with which it shares no key
+    /// With `partial`, the default, the limited machine learns nothing about members with which it shares no key
     #[arg(long, value_parser = ["whole", "partial"], value_name = "KIND", conflicts_with = "leaf")]
     member_list: Option<String>,
     /// For a short-lived worker: it stores no replicas, delivers its writes when it is stopped, and

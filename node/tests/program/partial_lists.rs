@@ -117,6 +117,36 @@ fn a_limit_makes_a_list_partial_or_whole_again() {
 }
 
 #[test]
+fn a_new_limited_member_gets_a_partial_list_unless_the_whole_one_is_chosen() {
+    let cloud = server();
+    let has_partial_list = |name: &str| {
+        let members = cloud.ok(&["members"]);
+        let line = members
+            .lines()
+            .find(|it| it.split(' ').any(|it| it == name))?;
+        Some(line.contains("partial list"))
+    };
+    let kinds = [
+        ("single", "--write a/", true),
+        ("many", "--write b/ --uses 2", true),
+        ("whole", "--write c/ --member-list whole", false),
+        ("laptop", "", false),
+    ];
+    let _members = kinds.map(|(name, options, is_partial)| {
+        let member = Site::joined(name, &does(&cloud, format!("invite {options}").trim()));
+        within(PATIENCE, name, || {
+            (has_partial_list(name) == Some(is_partial)).then_some(())
+        });
+        member
+    });
+
+    for (name, is_partial) in [("single", true), ("whole", false), ("laptop", true)] {
+        cloud.ok(&["members", "limit", name, "--write", "d/", "--yes"]);
+        assert_eq!(has_partial_list(name), Some(is_partial), "{name}");
+    }
+}
+
+#[test]
 fn only_a_limited_member_gets_a_partial_list() {
     let cloud = server();
     cloud.refuses(

@@ -4,6 +4,7 @@ pub(crate) mod doctor;
 pub(crate) mod erasures;
 pub(crate) mod keeping;
 pub(crate) mod link_rates;
+mod member_lists;
 pub(crate) mod mesh_keys;
 pub(crate) mod namespace_settings;
 pub(crate) mod neighbours;

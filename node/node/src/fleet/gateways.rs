@@ -184,12 +184,15 @@ impl Mesh {
         let me = self.id();
         self.call(move |node, _| {
             let mirrored = node.replication().kept_prefixes();
-            let is_due = !mirrored.contains_key(&entry) && mirrored.len() < NAMES_MIRRORED_MAX;
+            if mirrored.contains_key(&entry) || !has_partial_list(node.replication().policies(), &me) {
+                return;
+            }
 
-            if is_due
-                && has_partial_list(node.replication().policies(), &me)
-                && let Err(error) = node.replication_mut().keep_prefix(entry)
-            {
+            if mirrored.len() >= NAMES_MIRRORED_MAX {
+                tracing::warn!(
+                    "this gateway stores no more names, and needs its uplink to serve further leaves: see `meshwork members limit --member-list whole`"
+                );
+            } else if let Err(error) = node.replication_mut().keep_prefix(entry) {
                 tracing::warn!(%error, "this gateway needs its uplink to serve a named leaf");
             }
         })

@@ -317,7 +317,10 @@ impl Mesh {
     ///
     /// # Errors
     /// [`InviteError`], as for [`invite`](Self::invite), or if the terms are outside their limits.
-    pub async fn invite_many(&self, terms: TicketTerms) -> Issued<Ticket> {
+    pub async fn invite_many(&self, mut terms: TicketTerms) -> Issued<Ticket> {
+        if !terms.grants.is_empty() {
+            terms.grants = self.with_list(terms.grants).await?;
+        }
         self.issue(terms, None).await.map(|(ticket, _)| ticket)
     }
 

@@ -76,6 +76,8 @@ pub struct Mesh {
     pub(crate) user: Option<Arc<str>>,
     /// Whether the writes of this handle pass all quotas.
     is_admitted: bool,
+    /// Whether the members that this handle limits get the whole member list.
+    pub(crate) gives_whole_lists: bool,
     writer: schemas::SchemaWriter,
     /// All handles of the application share this guard. Those of background work have none.
     _in_use: Option<Arc<DropGuard>>,
@@ -99,6 +101,7 @@ impl WeakMesh {
             user: None,
             writer: Default::default(),
             is_admitted: false,
+            gives_whole_lists: false,
             _in_use: None,
         })
     }
@@ -189,6 +192,7 @@ impl Mesh {
             user: None,
             writer: Default::default(),
             is_admitted: false,
+            gives_whole_lists: false,
             _in_use: Some(running.background.in_use()),
             running,
             session: Some(Arc::default()),
@@ -362,7 +366,8 @@ impl Mesh {
 
     /// Creates a ticket for a limited member, which may only use the given grants.
     ///
-    /// Only this node accepts the ticket.
+    /// Only this node accepts the ticket. The member gets a partial member list, unless the handle is
+    /// [for whole lists](Self::with_whole_member_lists).
     ///
     /// # Errors
     /// [`InviteError`], for the same reasons as [`invite`](Self::invite).
@@ -371,7 +376,7 @@ impl Mesh {
         valid_for: Duration,
         grants: Vec<Grant>,
     ) -> Result<Ticket, RequestError<InviteError>> {
-        let limits = Some(grants);
+        let limits = Some(self.with_list(grants).await?);
         self.ticket(WantedInvite {
             valid_for,
             limits,
@@ -391,6 +396,10 @@ impl Mesh {
         valid_for: Duration,
         limits: Option<Vec<Grant>>,
     ) -> Result<Ticket, RequestError<InviteError>> {
+        let limits = match limits {
+            Some(grants) => Some(self.with_list(grants).await?),
+            None => None,
+        };
         self.ticket(WantedInvite {
             valid_for,
             limits,
@@ -412,6 +421,9 @@ impl Mesh {
     /// everything else that it sends, whatever program it runs. Nodes without a connection apply
     /// the change when they reach the mesh again.
     ///
+    /// A newly limited member gets a partial member list, and any other keeps its kind of list, unless
+    /// the handle is [for whole lists](Self::with_whole_member_lists).
+    ///
     /// # Errors
     /// [`LimitMember`]. Nothing has changed then.
     pub async fn limit_member(
@@ -427,6 +439,7 @@ impl Mesh {
             ),
             None => None,
         };
+        let grants = self.with_list_for(member, grants).await;
         let limit =
             self.call(move |node, clock| node.limit_member(clock, member, grants.as_deref()));
         Ok(limit.await.ok_or(RequestError::Stopped)??)

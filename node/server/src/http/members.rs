@@ -16,7 +16,7 @@ use meshwork_protocol::{MemberShare, MemberStatus};
 use meshwork_sync::Grant;
 use serde::Deserialize;
 
-use super::partial_lists::{ListExtentChoice, add_partial_list};
+use super::partial_lists::{ListExtentChoice, choose_list};
 use super::tokens::grants;
 use super::{Door, DoorFailure, Json, JsonResult, Parsed};
 use crate::answers::members::{
@@ -239,7 +239,8 @@ pub(super) struct MemberLimits {
     #[serde(default)]
     read: Vec<String>,
     /// With `partial`, the member learns nothing about members with which it shares no key. Without
-    /// this field, it keeps its present kind of list. With only this field, it keeps its keys.
+    /// this field, a limited member keeps its kind of list, and any other gets a partial one. With only
+    /// this field, the member keeps its keys.
     member_list: Option<ListExtentChoice>,
     /// Lifts all limits of the member.
     #[serde(default)]
@@ -280,22 +281,23 @@ pub(super) async fn limit(
         return Err(DoorFailure::conflict("old_release", message));
     }
 
-    // New grants must not show a customer's machine all other customers by accident.
-    let was_partial = present.contains(&Grant::PARTIAL_LIST);
-    match wanted.member_list {
-        Some(ListExtentChoice::Partial) => add_partial_list(&door, &mut grants).await?,
-        None if was_partial && !wanted.everything => grants.push(Grant::PARTIAL_LIST),
-        Some(ListExtentChoice::Whole) | None => {}
-    }
+    let (id, mesh) = (
+        id_of(member)?,
+        choose_list(&door, wanted.member_list, &mut grants).await?,
+    );
+    mesh.limit_member(id, (!wanted.everything).then(|| grants.clone()))
+        .await?;
 
-    let limited = MemberRights {
+    // The library adds the default kind of list.
+    if !grants.contains(&Grant::PARTIAL_LIST) {
+        let stored = grants_of_member(&mesh, id).await.into_iter();
+        grants.extend(stored.filter(|it| *it == Grant::PARTIAL_LIST));
+    }
+    Ok(Json(MemberRights {
         id: member.id.clone(),
         name: member.name.clone(),
         may: grants.iter().map(Grant::to_string).collect(),
-    };
-    let grants = (!wanted.everything).then_some(grants);
-    door.mesh.limit_member(id_of(member)?, grants).await?;
-    Ok(Json(limited))
+    }))
 }
 
 pub(super) fn id_of(member: &MemberStatus) -> Result<NodeId, DoorFailure> {

@@ -19,7 +19,7 @@ use meshwork_protocol::Status;
 use serde::Deserialize;
 
 use super::fleet::{append_grants, gateways};
-use super::partial_lists::{ListExtentChoice, add_partial_list};
+use super::partial_lists::{ListExtentChoice, choose_list};
 use super::request::is_one;
 use super::status::JSON;
 use super::tally::reason_name;
@@ -235,8 +235,8 @@ pub(super) struct Invitation {
     /// Keys that the new machine may only read, by their beginnings.
     read: Vec<String>,
     /// With `partial`, the new machine learns nothing about members with which it shares no key. This
-    /// needs `write` or `read`.
-    member_list: ListExtentChoice,
+    /// needs `write` or `read`, and is then the default.
+    member_list: Option<ListExtentChoice>,
     /// Logs to which a leaf may append without reading them, by their beginnings.
     append: Vec<String>,
     /// Limited members that serve the leaves beside the administrators, by name or id.
@@ -262,7 +262,7 @@ impl Default for Invitation {
             valid_for_s: 3_600,
             write: Vec::new(),
             read: Vec::new(),
-            member_list: ListExtentChoice::Whole,
+            member_list: None,
             append: Vec::new(),
             via: Vec::new(),
             ephemeral: false,
@@ -297,13 +297,11 @@ pub(super) async fn invite(
 async fn issue(door: &Door, wanted: Invitation) -> JsonResult<InviteAnswer> {
     let valid_for = Duration::from_secs(wanted.valid_for_s);
     let mut grants = grants(&wanted.write, &wanted.read)?;
-    if wanted.member_list == ListExtentChoice::Partial {
-        if wanted.leaf {
-            let message = "a leaf has no member list: leave `member_list` out";
-            return Err(DoorFailure::bad("bad_ticket", message));
-        }
-        add_partial_list(door, &mut grants).await?;
+    if wanted.leaf && wanted.member_list == Some(ListExtentChoice::Partial) {
+        let message = "a leaf has no member list: leave `member_list` out";
+        return Err(DoorFailure::bad("bad_ticket", message));
     }
+    let mesh = choose_list(door, wanted.member_list, &mut grants).await?;
 
     let mut terms = TicketTerms::new(wanted.uses.unwrap_or(1), valid_for);
     (terms.grants, terms.is_ephemeral) = (grants.clone(), wanted.ephemeral);
@@ -320,17 +318,17 @@ async fn issue(door: &Door, wanted: Invitation) -> JsonResult<InviteAnswer> {
         terms.bytes_per_day = wanted.bytes_per_day.unwrap_or(terms.bytes_per_day);
         let expires_s = meshwork_base::wall_clock::now_s() + wanted.valid_for_s;
         return Ok(Json(InviteAnswer {
-            ticket: door.mesh.invite_leaves(terms).await?,
+            ticket: mesh.invite_leaves(terms).await?,
             expires_s,
         }));
     }
     let ticket = match Some(grants).filter(|grants| !grants.is_empty()) {
         _ if wanted.uses.is_some() || wanted.valid_for_s > SINGLE_INVITE_S_MAX => {
-            door.mesh.invite_many(terms).await?
+            mesh.invite_many(terms).await?
         }
-        limits if wanted.ephemeral => door.mesh.invite_ephemeral(valid_for, limits).await?,
-        None => door.mesh.invite(valid_for).await?,
-        Some(grants) => door.mesh.invite_limited(valid_for, grants).await?,
+        limits if wanted.ephemeral => mesh.invite_ephemeral(valid_for, limits).await?,
+        None => mesh.invite(valid_for).await?,
+        Some(grants) => mesh.invite_limited(valid_for, grants).await?,
     };
     Ok(Json(InviteAnswer {
         ticket: ticket.to_string(),

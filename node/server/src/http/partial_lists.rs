@@ -1,5 +1,6 @@
 //! The choice between a whole and a partial member list, in tickets and in limits.
 
+use meshwork_node::Mesh;
 use meshwork_node::internals::admin::EnforcedSetting;
 use meshwork_sync::Grant;
 use serde::Deserialize;
@@ -15,11 +16,22 @@ pub(super) enum ListExtentChoice {
     Partial,
 }
 
-/// Adds a partial list to the grants of a member, if the mesh can keep its promise.
-pub(super) async fn add_partial_list(
+/// Applies a choice to the grants of a member. Returns the handle that issues or sets them.
+pub(super) async fn choose_list(
     door: &Door,
+    choice: Option<ListExtentChoice>,
     grants: &mut Vec<Grant>,
-) -> Result<(), DoorFailure> {
+) -> Result<Mesh, DoorFailure> {
+    match choice {
+        Some(ListExtentChoice::Whole) => return Ok(door.mesh.with_whole_member_lists()),
+        Some(ListExtentChoice::Partial) => add_partial_list(door, grants).await?,
+        None => {}
+    }
+    Ok(door.mesh.clone())
+}
+
+/// Adds a partial list to the grants of a member, if the mesh can keep its promise.
+async fn add_partial_list(door: &Door, grants: &mut Vec<Grant>) -> Result<(), DoorFailure> {
     if grants.is_empty() {
         let message = "only a limited member can have a partial list: name the keys that it may write or read";
         return Err(DoorFailure::bad("bad_grants", message));

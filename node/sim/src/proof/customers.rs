@@ -178,7 +178,8 @@ impl CustomerRun {
 
         let id = self.world.id_of(whole);
         let grants = vec![write_grant(&rival)];
-        Ok(self.mesh(0)?.limit_member(id, Some(grants)).await?)
+        let mesh = self.mesh(0)?.with_whole_member_lists();
+        Ok(mesh.limit_member(id, Some(grants)).await?)
     }
 
     fn secrets_of_rival(&self) -> Vec<Secret> {
