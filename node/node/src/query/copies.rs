@@ -101,7 +101,7 @@ pub(super) fn rows_of(
             .then(|| shown_in_view(mesh, key, object));
         RowChange {
             name: key.name().to_vec(),
-            row: shown.and_then(|shown| ViewRow::of(object, &shown, definition)),
+            row: shown.and_then(|shown| ViewRow::of(key, object, &shown, definition)),
         }
     });
     rows.collect()

@@ -86,7 +86,7 @@ pub enum FailView {
 /// Free space that a view leaves to the node, which refuses writes below 32 MiB.
 const FREE_BYTES_MIN: u64 = 96 << 20;
 /// The format of the file. A file with another format is created anew.
-const FORMAT: i64 = 2;
+const FORMAT: i64 = 3;
 const IN_MEMORY: &str = "?vfs=memdb";
 /// Settings of the connection. After a power failure, the file may lack its last transactions, with
 /// their cursors. Triggers are disabled separately.

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use meshwork_crdt::Object;
+use meshwork_sync::{EntryId, Key};
 use rusqlite::types::ValueRef;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -19,7 +20,8 @@ pub struct ViewRow {
     pub(super) kind: String,
     /// A list of all concurrent values in JSON, if there are several.
     pub(super) siblings: Option<String>,
-    /// When the latest value was written, for kinds that record this.
+    /// When the latest value was written, for kinds that record this. For an entry of a log, this
+    /// is the time of its append.
     pub(super) changed_ms: Option<i64>,
     pub(super) expires_ms: Option<i64>,
     /// The length of the value in JSON.
@@ -53,7 +55,12 @@ const ADDED_FIELDS: [&str; 2] = ["kind", "element"];
 impl ViewRow {
     /// Returns the row for an object, or `None` if it has no value. `shown` contains its values as
     /// the HTTP API shows them.
-    pub(super) fn of(object: &Object, shown: &str, definition: &ViewDefinition) -> Option<Self> {
+    pub(super) fn of(
+        key: &Key,
+        object: &Object,
+        shown: &str,
+        definition: &ViewDefinition,
+    ) -> Option<Self> {
         if !object.shows_value() {
             return None;
         }
@@ -68,6 +75,10 @@ impl ViewRow {
         let bytes = value.len();
         let digest = object.digest();
         let digest = digest.first_chunk().expect("a hash is longer");
+        // The write of a reading has the time at which a member has received it.
+        let changed = EntryId::of_key(key)
+            .map(EntryId::at)
+            .or_else(|| object.hlc_max());
         Some(Self {
             kind: first.kind.clone().into_owned(),
             siblings: (siblings.len() > 1).then(|| list(&siblings)),
@@ -75,7 +86,7 @@ impl ViewRow {
                 true => Cell::Null,
                 false => Cell::of_json(value),
             },
-            changed_ms: object.hlc_max().and_then(|at| signed(at.wall_ms())),
+            changed_ms: changed.and_then(|at| signed(at.wall_ms())),
             expires_ms: object.expires_ms().and_then(signed),
             bytes: i64::try_from(bytes).unwrap_or(i64::MAX),
             version: i64::from_be_bytes(*digest),
@@ -218,7 +229,8 @@ mod tests {
 
     fn row(shown: &str) -> ViewRow {
         let definition = ViewDefinition::new().search(["value"]);
-        ViewRow::of(&object(), shown, &definition).unwrap()
+        let key = Key::parse("notes/tea").unwrap();
+        ViewRow::of(&key, &object(), shown, &definition).unwrap()
     }
 
     fn register(value: &str) -> Cell {
