@@ -155,15 +155,22 @@ int meshwork_leaf_open_with(const char *folder, const char *ticket, const meshwo
 /* The same, with all options, which can be NULL. The ticket can be NULL if the folder has a leaf. */
 int meshwork_leaf_start(const char *folder, const char *ticket, const meshwork_leaf_config *config, meshwork_leaf **leaf);
 /*
- * Closes the leaf and releases its folder, but keeps the handle valid. Waiting and later calls of
- * all threads fail with MESHWORK_ERROR_CLOSED. Waiting changes are sent after the next start.
+ * Delivers the waiting changes, readings and uploads for up to 5 s, and then closes the leaf and
+ * releases its folder. The call does not wait if nothing is left to deliver, or once an attempt has
+ * reached no member. The handle stays valid. Waiting and later calls of all threads fail with
+ * MESHWORK_ERROR_CLOSED.
+ *
+ * The leaf is closed whatever the result is. With MESHWORK_ERROR_NOT_SYNCED, meshwork_error() counts
+ * the data that stays on the device until the next start. MESHWORK_REFUSED reports refused changes.
  */
-void meshwork_leaf_shutdown(meshwork_leaf *leaf);
+int meshwork_leaf_shutdown(meshwork_leaf *leaf);
+/* The same, with another timeout, which can be 0. */
+int meshwork_leaf_shutdown_within(meshwork_leaf *leaf, unsigned timeout_ms);
 /*
- * Does the same, and frees the handle, so no call with it may begin afterwards. Views, watches and
- * jobs are freed separately, before or after the leaf.
+ * Does the same as meshwork_leaf_shutdown(), and frees the handle, so no call with it may begin
+ * afterwards. Views, watches and jobs are freed separately, before or after the leaf.
  */
-void meshwork_leaf_close(meshwork_leaf *leaf);
+int meshwork_leaf_close(meshwork_leaf *leaf);
 /* The caller frees the id. */
 int meshwork_leaf_id(meshwork_leaf *leaf, char **id);
 /* Returns MESHWORK_NOTHING, or the value of a label that the caller frees. */

@@ -173,7 +173,7 @@ static void ends_waiting_calls(meshwork_leaf *leaf) {
     pthread_create(&syncing, NULL, awaits_a_sync, leaf);
     assert(meshwork_leaf_job_wait(job, 200) == MESHWORK_NOTHING);
 
-    meshwork_leaf_shutdown(leaf);
+    FAILS(meshwork_leaf_shutdown_within(leaf, 0), NOT_SYNCED);
     pthread_join(watching, NULL);
     pthread_join(syncing, NULL);
     FAILS(meshwork_leaf_id(leaf, &text), CLOSED);
@@ -234,13 +234,14 @@ static void reports_a_refusal(void) {
 
     OK(meshwork_leaf_start(folder, NULL, &offline, &leaf));
     OK(meshwork_leaf_apply(leaf, "fleet/{id}/peak", "[{\"op\":\"max\",\"number\":8}]"));
-    meshwork_leaf_close(leaf);
+    FAILS(meshwork_leaf_close(leaf), NOT_SYNCED);
+    assert(strstr(meshwork_error(), "(1 change)"));
 
     OK(meshwork_leaf_start(folder, NULL, NULL, &leaf));
     FAILS(meshwork_leaf_sync(leaf, 60000), REFUSED);
     HAS(meshwork_leaf_refusals(leaf, &text), "\"code\":\"not_allowed\"");
     HAS(meshwork_leaf_refusals(leaf, &text), "\"number\":8");
-    meshwork_leaf_close(leaf);
+    FAILS(meshwork_leaf_close(leaf), REFUSED);
 }
 
 int main(int count, char **arguments) {

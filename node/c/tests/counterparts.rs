@@ -12,7 +12,8 @@ const HEADER: &str = include_str!("../include/meshwork_leaf.h");
 const COUNTERPARTS: [(&str, &str); 13] = [
     (
         "Leaf",
-        "open_or_join=open open=start options=start close=shutdown id replica labels own sync
+        "open_or_join=open open=start options=start close=shutdown close_within=shutdown_within
+        id replica labels own sync
         is_connected status=status_json refused=refusals dismiss transaction transaction_of download
         download_with=download_begin cancellable=sync_begin upload upload_bytes uploads cancel_upload",
     ),

@@ -17,7 +17,7 @@ use crate::packing::unpack;
 use crate::proxy::Proxy;
 use crate::scout::Scout;
 use crate::socket::{Broken, ROUND_TRIP_MAX, Socket};
-use crate::state::{Contact, Outage, Shared, State};
+use crate::state::{Contact, LastAttempt, Outage, Shared, State};
 use crate::store::Store;
 use crate::terms::Serving;
 use crate::ticket::checksum;
@@ -47,6 +47,7 @@ impl Connector {
         // The address of the member that has the beginning of an interrupted upload.
         let mut holder: Option<String> = None;
         while self.shared.lock().store.is_some() {
+            begin_round(&mut self.shared.lock().contact);
             let mut denial = None;
             // Every second round allows for the longest line, and the others skip dead members quickly.
             let assumed = if is_patient {
@@ -111,7 +112,8 @@ impl Connector {
         // The jitter keeps the leaves of a failed member from returning at the same moment.
         let jittered =
             |time: Duration| time * (128 + u32::from(random::<1>().unwrap_or_default()[0])) / 384;
-        drop(self.shared.wait(jittered(PAUSE_IF_AWAITED), |_| false));
+        let is_closing = |it: &State| it.contact.last_attempt == LastAttempt::Due;
+        drop(self.shared.wait(jittered(PAUSE_IF_AWAITED), is_closing));
         drop(self.shared.wait(jittered(pause - PAUSE_IF_AWAITED), |it| {
             it.contact.callers > 0
         }));
@@ -250,9 +252,18 @@ fn handle_broken(
     denial
 }
 
+fn begin_round(contact: &mut Contact) {
+    if contact.last_attempt == LastAttempt::Due {
+        contact.last_attempt = LastAttempt::Begun;
+    }
+}
+
 /// Records the result of a round of attempts, and warns after the first round without a member.
 fn end_round(contact: &mut Contact, denial: Option<Denial>) {
     contact.denial = denial;
+    if contact.last_attempt == LastAttempt::Begun && contact.outage != Outage::Ended {
+        contact.last_attempt = LastAttempt::Failed;
+    }
 
     match contact.outage {
         Outage::Ended => contact.outage = Outage::Unreported,

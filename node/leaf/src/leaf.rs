@@ -10,6 +10,7 @@ use meshwork_crdt::ReplicaId;
 use meshwork_leaf_core::{LeafId, LeafLimit, Record, Refusal, RefusedChange};
 
 use crate::cancel::Canceller;
+use crate::closing::Opened;
 use crate::error::LeafError;
 use crate::options::LeafOptions;
 use crate::state::{Place, Shared, State};
@@ -18,17 +19,15 @@ use crate::values::Keys;
 
 /// A running leaf. The methods of [`Keys`] read and write its values by their whole keys.
 ///
-/// Clones are the same leaf, and any thread may use them. Dropping the last one closes the leaf at
-/// once; its waiting changes are sent after the next start.
+/// Clones are the same leaf, and any thread may use them. Dropping the last one
+/// [closes](Self::close) the leaf, which blocks for up to 5 s if data waits for a member. Only the
+/// log then reports the data that stays on the device.
 #[derive(Clone, Debug)]
 pub struct Leaf {
     pub(crate) keys: Keys,
     pub(crate) canceller: Option<Canceller>,
-    opened: Arc<Opened>,
+    _opened: Arc<Opened>,
 }
-
-#[derive(Debug)]
-struct Opened(Arc<Shared>);
 
 /// The state of the sync of a leaf.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,7 +74,7 @@ impl Leaf {
         Self {
             keys: Keys::new(Arc::clone(&shared), Place::default()),
             canceller: None,
-            opened: Arc::new(Opened(shared)),
+            _opened: Arc::new(Opened(shared)),
         }
     }
 
@@ -103,12 +102,6 @@ impl Leaf {
     /// Returns the default options.
     pub fn options() -> LeafOptions {
         LeafOptions::default()
-    }
-
-    /// Closes the leaf for all its clones, and releases its folder. Waiting calls of other threads
-    /// return, and later writes fail with [`LeafError::Closed`].
-    pub fn close(&self) {
-        self.opened.close();
     }
 
     /// Returns the id of the leaf. It changes only if the store turns out to be a clone.
@@ -261,7 +254,7 @@ impl Leaf {
     }
 }
 
-fn delay_of(State { core, contact, .. }: &State) -> String {
+pub(crate) fn delay_of(State { core, contact, .. }: &State) -> String {
     contact.problem.clone().unwrap_or_else(|| {
         match (core.is_connected(), core.is_current()) {
             (false, _) => "no member has answered so far",
@@ -278,22 +271,5 @@ impl Deref for Leaf {
 
     fn deref(&self) -> &Keys {
         &self.keys
-    }
-}
-
-impl Drop for Opened {
-    fn drop(&mut self) {
-        self.close();
-    }
-}
-
-impl Opened {
-    fn close(&self) {
-        self.0.lock().look_at_clock();
-        let mut state = self.0.lock();
-        state.save_confirmations();
-        state.store = None;
-        drop(state);
-        self.0.wake();
     }
 }

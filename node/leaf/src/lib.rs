@@ -28,6 +28,7 @@
 mod cancel;
 #[doc(hidden)]
 pub mod channel;
+mod closing;
 mod connection;
 mod device;
 mod dial;

@@ -61,6 +61,21 @@ pub(crate) struct Contact {
     /// The number of callers that wait for a sync. They shorten the pause between attempts.
     pub(crate) callers: usize,
     pub(crate) outage: Outage,
+    pub(crate) last_attempt: LastAttempt,
+}
+
+/// The round of attempts for which a closing leaf waits. An earlier round may have begun before the
+/// network was up.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum LastAttempt {
+    /// The leaf is not closing.
+    #[default]
+    None,
+    /// The next round begins without a pause.
+    Due,
+    Begun,
+    /// A whole round has reached no member.
+    Failed,
 }
 
 /// Limits the log to one warning for each time without a member.

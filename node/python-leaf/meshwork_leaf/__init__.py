@@ -4,14 +4,16 @@
 
     with meshwork_leaf.open("data", ticket) as leaf:
         leaf.append("readings/{id}/air", {"celsius": 21.5})
-        leaf.sync()
 
 Reads and writes work without a network, and a write is on the disk when it returns. "{id}" in a key
 stands for the id of the leaf. If the ticket uses "{name}" or a label, keys can use these, too.
 
-Any thread can use a leaf. Only syncs, downloads and watches wait for the network. Other threads run
+Any thread can use a leaf. Syncs, downloads and watches wait for the network. Other threads run
 meanwhile, and Ctrl-C ends the wait. The log goes to the logger `meshwork.leaf`. For the level
 DEBUG, configure `logging` before the leaf opens.
+
+The end of the `with` block or of the program delivers the waiting data for up to 5 s. An
+`UnsentWarning` reports the rest, which is sent after the next start.
 
 A leaf runs in the process that opened it. In a forked process, calls raise `ForkedError`, and
 `close` does not affect the leaf. Open a leaf in each worker, in a folder of its own.
@@ -62,6 +64,7 @@ from .errors import (
     TransactionEndedError,
     TransactionTooLargeError,
     UnreadableError,
+    UnsentWarning,
     UnsupportedError,
     UploadsFullError,
     WrongKeyError,
@@ -114,6 +117,7 @@ __all__ = [
     "TransactionEndedError",
     "TransactionTooLargeError",
     "UnreadableError",
+    "UnsentWarning",
     "UnsupportedError",
     "Upload",
     "UploadsFullError",

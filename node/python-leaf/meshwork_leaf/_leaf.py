@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
 from ctypes import c_int, c_void_p
@@ -22,9 +23,10 @@ from ._library import (
     sized,
     text,
 )
-from ._process import Handle
+from ._process import CLOSE_S, Handle, shut_down
 from ._reports import Download, Refusal, Status, Upload, from_fields
 from ._transaction import Transaction
+from .errors import UnsentWarning
 
 
 class Scope(Keys):
@@ -156,18 +158,28 @@ class Leaf(Scope):
         """Drops a waiting upload. Returns False if there is none."""
         return self._call(c.meshwork_leaf_cancel_upload, text(key))
 
-    def close(self) -> None:
-        """Releases the folder, and ends the waits of all threads. A second call does nothing.
+    def close(self, timeout: float = CLOSE_S) -> bool:
+        """Delivers the waiting data for up to `timeout` seconds, and then closes the leaf.
 
-        The call does not wait for the network. Waiting data is sent after the next start.
+        The call does not wait if nothing is left to deliver, or once an attempt has reached no
+        member. It releases the folder, and ends the waits of all threads. A second call does nothing.
+
+        Returns False, with an `UnsentWarning`, if data stays on the device until the next start, or
+        if changes were refused.
         """
-        c.meshwork_leaf_shutdown(self._handle)
+        return self._close(timeout)
 
     def __enter__(self) -> Leaf:  # noqa: PYI034 - `Self` needs Python 3.11.
         return self
 
     def __exit__(self, *reason: object) -> None:
-        self.close()
+        self._close(CLOSE_S)
+
+    def _close(self, timeout: float) -> bool:
+        unsent = shut_down(self._handle, timeout)
+        if unsent:
+            warnings.warn(unsent, UnsentWarning, stacklevel=3)
+        return not unsent
 
     @contextmanager
     def _job(self, begin: Callable[..., int], *arguments: object) -> Iterator[c_void_p]:

@@ -23,7 +23,7 @@ from ._library import (
     sized,
     text,
 )
-from ._process import LOGGER, Handle, current, submit
+from ._process import LOGGER, Handle, current, release_leaf, submit
 from .errors import InvalidError
 
 Merge = Callable[[bytes, bytes], bytes]
@@ -82,10 +82,11 @@ def open(
         check(c.meshwork_leaf_start(path_text(folder), _optional_text(ticket), config, pointer))
     except BaseException:
         # Ctrl-C may arrive just after a success, and the leaf would then keep its folder.
+        c.meshwork_leaf_shutdown_within(pointer, 0)
         c.meshwork_leaf_close(pointer)
         raise
 
-    handle = Handle(pointer, c.meshwork_leaf_close, needs=functions)
+    handle = Handle(pointer, release_leaf, needs=functions)
     process.leaves.add(handle)
     return Leaf(handle)
 

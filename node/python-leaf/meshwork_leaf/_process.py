@@ -14,14 +14,15 @@ import os
 import queue
 import signal
 import threading
+import warnings
 import weakref
 from collections.abc import Iterator
 from ctypes import c_void_p
 from functools import partial
 from typing import Callable, NoReturn, TypeVar
 
-from ._library import CLOSED_BY_EXIT, Log, c, fail, is_exiting
-from .errors import ClosedError
+from ._library import CLOSED_BY_EXIT, OK, Log, c, fail, is_exiting, milliseconds
+from .errors import ClosedError, UnsentWarning
 
 Result = TypeVar("Result")
 
@@ -31,6 +32,8 @@ LEVELS = {1: logging.ERROR, 2: logging.WARNING, 3: logging.INFO, 4: logging.DEBU
 BACKLOG_MAX = 10_000
 # The longest wait for a handler or a callback, when a leaf opens and when the process exits.
 PATIENCE_S = 5
+# The default time for which a closing leaf delivers its waiting data.
+CLOSE_S = 5
 
 
 class Handle:
@@ -87,7 +90,8 @@ class _Process:
         if self.worker not in (None, threading.current_thread()):
             done = threading.Event()
             self.tasks.put(done.set)
-            done.wait(PATIENCE_S)
+            # A task may close a dropped leaf.
+            done.wait(CLOSE_S + PATIENCE_S)
 
     @contextlib.contextmanager
     def callbacks(self, abort: Callable[[], object] = lambda: None) -> Iterator[None]:
@@ -108,8 +112,7 @@ class _Process:
         abort the process.
         """
         is_exiting.set()
-        for leaf in list(self.leaves):
-            c.meshwork_leaf_shutdown(leaf)
+        unsent = [shut_down(leaf, CLOSE_S) for leaf in list(self.leaves)]
 
         calls = self.calls.copy()
         for abort in calls.values():
@@ -120,9 +123,28 @@ class _Process:
         c.meshwork_set_log(0, Log(), None)
         self.finish_tasks()
 
+        # A filter may turn a warning into an exception, which must not skip the steps above.
+        for message in filter(None, unsent):
+            warnings.warn(message, UnsentWarning, stacklevel=1)
+
 
 def current() -> _Process:
     return _current
+
+
+def shut_down(leaf: Handle | c_void_p, timeout: float) -> str | None:
+    """Closes a leaf. Returns a message if the leaf has not delivered all its data."""
+    if c.meshwork_leaf_shutdown_within(leaf, min(milliseconds(timeout), 2**32 - 1)) == OK:
+        return None
+    return str(c.meshwork_error().decode(errors="replace"))
+
+
+def release_leaf(pointer: c_void_p) -> None:
+    """Closes and frees a leaf that the program has dropped."""
+    unsent = shut_down(pointer, CLOSE_S)
+    c.meshwork_leaf_close(pointer)
+    if unsent:
+        warnings.warn(unsent, UnsentWarning, stacklevel=1)
 
 
 def submit(task: Callable[[], object]) -> None:

@@ -247,3 +247,7 @@ class RefusedUploadError(PartialSyncError):
     """The mesh refuses an upload. The file waits until the mesh accepts it, or it is cancelled."""
 
     kind = 45
+
+
+class UnsentWarning(RuntimeWarning):
+    """A leaf was closed with data that no member has. The message counts it, and has the reason."""

@@ -21,6 +21,7 @@ import textwrap
 import threading
 import time
 import unittest
+import warnings
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
@@ -60,14 +61,19 @@ class Case(unittest.TestCase):
         folder = tempfile.TemporaryDirectory()
         self.addCleanup(folder.cleanup)
         self.folder = Path(folder.name)
+        warnings.simplefilter("ignore", ml.UnsentWarning)
 
     def open(self, name: str = "leaf", **options: Any) -> ml.Leaf:
         leaf = ml.open(self.folder / name, **{"ticket": ticket, **options})
-        self.addCleanup(leaf.close)
+        self.addCleanup(leaf.close, 0)
         return leaf
 
     def offline(self, name: str = "leaf", **options: Any) -> ml.Leaf:
         return self.open(name, addresses=[silent], **options)
+
+    def unreachable(self, name: str = "leaf", **options: Any) -> ml.Leaf:
+        """Opens a leaf whose attempts fail at once, so that its `close` does not wait."""
+        return self.open(name, addresses=["127.0.0.1:0"], **options)
 
     def program(self, code: str) -> str:
         """Runs a program with `folder`, `ticket` and `silent`, which must end well and print no error."""
@@ -88,7 +94,7 @@ class Header(unittest.TestCase):
             self.assertEqual(len(parameters), 0 if listed == "void" else listed.count(",") + 1, name)
 
         # Other functions have these results, too.
-        replaced = "open open_encrypted open_with label status sync download refused refused_logs transaction_of upload_progress watch_next"
+        replaced = "open open_encrypted open_with shutdown label status sync download refused refused_logs transaction_of upload_progress watch_next"
         unbound = {it.removeprefix("leaf_") for it in declared if it.startswith("leaf_") and it not in _library.SIGNATURES}
         self.assertEqual(unbound, set(replaced.split(" ")))
 
@@ -139,7 +145,7 @@ class Values(Case):
         self.assertEqual(reader.keys("shared/kinds/m"), ["shared/kinds/map"])
 
     def test_own_keys_and_readings_wait_for_the_next_start(self) -> None:
-        with self.offline(device="door-17") as leaf:
+        with self.unreachable(device="door-17") as leaf:
             leaf.own().put("state", "open")
             for log in ("air", "old", "wrong"):
                 leaf.append(f"readings/{{id}}/{log}", {"from": log})
@@ -160,7 +166,7 @@ class Values(Case):
 
     def test_concurrent_writes_have_siblings_or_use_the_merge_function(self) -> None:
         for name in ("a", "b"):
-            with self.offline(name) as leaf:
+            with self.unreachable(name) as leaf:
                 leaf.put("shared/concurrent", name)
                 leaf.custom_merge("shared/custom", 7, name)
 
@@ -177,7 +183,7 @@ class Values(Case):
             leaf.sync()
             member.run("leaves", "set", "till-7", "group=south")
             until("the label arrives", lambda: leaf.labels().get("group") == "south")
-        with self.offline(ticket=None, device="till-7") as leaf:
+        with self.unreachable(ticket=None, device="till-7") as leaf:
             number = leaf.counter_add("named/{name}/sales", 3)
 
         member.run("leaves", "limit", own_ticket, "--read", "named/{name}/")
@@ -225,7 +231,7 @@ class Failures(Case):
 
     def test_an_encrypted_leaf_needs_its_key(self) -> None:
         # A zero in the key must not end it.
-        with self.offline(key=bytes(31) + b"1") as leaf:
+        with self.unreachable(key=bytes(31) + b"1") as leaf:
             leaf.put("shared/secret", "1")
         self.assertRaises(ml.WrongKeyError, self.offline, key=bytes(31) + b"2")
         self.assertEqual(self.offline(key=bytes(31) + b"1").get("shared/secret"), b"1")
@@ -293,7 +299,7 @@ class Files(Case):
 
     def test_uploads_wait_on_the_device_up_to_their_limit_and_then_arrive(self) -> None:
         (self.folder / "photo").write_bytes(bytes(300_000))
-        with self.offline(uploads_bytes=500_000) as leaf:
+        with self.unreachable(uploads_bytes=500_000) as leaf:
             leaf.upload("shared/photos/a", self.folder / "photo")
             leaf.upload_bytes("shared/photos/b", b"\0b")
             self.assertRaises(ml.UploadsFullError, leaf.upload, "shared/photos/c", self.folder / "photo")
@@ -303,7 +309,7 @@ class Files(Case):
         self.assertEqual([(it.key, it.bytes, it.sent_bytes) for it in leaf.uploads()], [("shared/photos/a", 300_000, 0), ("shared/photos/b", 2, 0)])
         self.assertEqual([leaf.cancel_upload("shared/photos/a") for _ in range(2)], [True, False])
         self.assertEqual(leaf.status().uploads_waiting, 1)
-        leaf.close()
+        leaf.close(0)
 
         leaf = self.open()
         leaf.sync(PATIENCE_S)
@@ -339,7 +345,7 @@ class Waits(Case):
                 self.assertEqual((await watch.__anext__()).key, key)
 
             self.assertEqual(len([it async for it in leaf.watch("shared/", timeout=0)]), 3)
-            asyncio.get_running_loop().call_later(0.01, leaf.close)
+            asyncio.get_running_loop().call_later(0.01, leaf.close, 0)
             self.assertEqual([it async for it in watch], [])
 
         asyncio.run(read())
@@ -367,7 +373,7 @@ class Waits(Case):
             # This thread runs only because the waits have released the interpreter's lock.
             until("all threads wait", lambda: all(it.running() for it in [changes, *calls]))
             leaf.put("shared/a", "1")
-            leaf.close()
+            leaf.close(0)
 
             self.assertEqual(changes.result(PATIENCE_S), [])
             for call in calls:
@@ -441,6 +447,23 @@ class Process(Case):
             self.assertRaises(ml.NotSyncedError, leaf.sync, 0.5)
         self.assertEqual(sum("--quota" in it for it in logs.output), 1)
 
+    def test_each_end_of_a_leaf_delivers_or_warns(self) -> None:
+        ends = {"block": "with leaf: pass", "close": "leaf.close()", "drop": "del leaf", "exit": ""}
+
+        def run(name: str, *addresses: str) -> str:
+            code = "import sys, meshwork_leaf as ml\nleaf = ml.open(sys.argv[1], sys.argv[2], addresses=sys.argv[3:])\n"
+            code += f"leaf.append('shared/ends/{name}', 1)\n{ends[name]}"
+            command = [sys.executable, "-c", code, str(self.folder / name), ticket, *addresses]
+            return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S, check=True).stderr
+
+        for name in ends:
+            with self.subTest(name):
+                self.assertRegex(run(name, "127.0.0.1:0"), r"UnsentWarning: .*\(1 reading\)")
+
+                # A busy machine may need further runs.
+                runs = next(count for count in range(2, 20) if not run(name))
+                self.assertEqual(member.readings(f"shared/ends/{name}"), [1] * runs)
+
     def test_a_late_exit_handler_learns_why_the_leaf_is_closed(self) -> None:
         code = "import atexit, sys\natexit.register(lambda: leaf.put('shared/a', ''))\nimport meshwork_leaf as ml\n"
         code += "leaf = ml.open(sys.argv[1], sys.argv[2], addresses=sys.argv[3:])"
@@ -449,7 +472,7 @@ class Process(Case):
         self.assertIn("ClosedError: the exit of the program has closed the leaf", ran.stderr)
 
     def test_a_dropped_leaf_stays_open_for_its_view_and_then_frees_its_folder(self) -> None:
-        view = ml.open(self.folder / "leaf", ticket, addresses=[silent]).own()
+        view = ml.open(self.folder / "leaf", ticket, addresses=["127.0.0.1:0"]).own()
         self.assertRaises(ml.InUseError, self.offline)
         view.put("a", "1")
 
@@ -458,7 +481,9 @@ class Process(Case):
 
     def test_the_exit_is_silent_while_threads_use_an_open_leaf(self) -> None:
         self.program("""
-            leaf = ml.open(folder, ticket, addresses=[silent])
+            import warnings
+            warnings.simplefilter("ignore", ml.UnsentWarning)
+            leaf = ml.open(folder, ticket, addresses=["127.0.0.1:0"])
             def count():
                 with leaf.transaction() as scope:
                     scope.counter_add("shared/exit")

@@ -1,8 +1,9 @@
 //! `meshwork_leaf`: an open leaf, a view of some of its keys, or the scope of a transaction.
 
-use core::ffi::{c_char, c_int, c_void};
+use core::ffi::{c_char, c_int, c_uint, c_void};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use meshwork_guest::ParentOnly;
 use meshwork_leaf::{Keys, Leaf, LeafError};
@@ -122,10 +123,13 @@ impl Running {
         }
     }
 
-    fn close(&self) {
+    fn close(&self, close: impl FnOnce(&Leaf) -> Result<(), LeafError>) -> Result<c_int, Failure> {
         self.is_closed.store(true, Ordering::SeqCst);
-        self.leaf.close();
+        let delivered = close(&self.leaf);
         self.lock.release();
+
+        delivered?;
+        Ok(OK)
     }
 }
 
@@ -168,24 +172,32 @@ methods! {
 }
 
 #[unsafe(no_mangle)]
-unsafe extern "C" fn meshwork_leaf_shutdown(handle: *const Lent<Handle>) {
-    call(|| {
-        // SAFETY: the caller's pointer is valid, as the header requires.
-        if let Ok(handle) = unsafe { Lent::borrow("leaf", handle) } {
-            handle.running.close();
-        }
-        Ok(OK)
-    });
+unsafe extern "C" fn meshwork_leaf_shutdown(handle: *const Lent<Handle>) -> c_int {
+    // SAFETY: the caller's pointer is valid, as the header requires.
+    call(|| match unsafe { Lent::borrow("leaf", handle) } {
+        Ok(handle) => handle.running.close(Leaf::close),
+        Err(_) => Ok(OK),
+    })
 }
 
 #[unsafe(no_mangle)]
-unsafe extern "C" fn meshwork_leaf_close(handle: *const Lent<Handle>) {
-    call(|| {
-        // SAFETY: the caller gives the handle back, as the header requires.
-        let handle = unsafe { Lent::take_back(handle) };
-        if let Some(owner) = handle.filter(|it| matches!(it.role, Role::Owner)) {
-            owner.running.close();
-        }
-        Ok(OK)
-    });
+unsafe extern "C" fn meshwork_leaf_shutdown_within(
+    handle: *const Lent<Handle>,
+    timeout_ms: c_uint,
+) -> c_int {
+    let timeout = Duration::from_millis(timeout_ms.into());
+    // SAFETY: the caller's pointer is valid, as the header requires.
+    call(|| match unsafe { Lent::borrow("leaf", handle) } {
+        Ok(handle) => handle.running.close(|leaf| leaf.close_within(timeout)),
+        Err(_) => Ok(OK),
+    })
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn meshwork_leaf_close(handle: *const Lent<Handle>) -> c_int {
+    // SAFETY: the caller gives the handle back, as the header requires.
+    call(|| match unsafe { Lent::take_back(handle) } {
+        Some(owner) if matches!(owner.role, Role::Owner) => owner.running.close(Leaf::close),
+        _ => Ok(OK),
+    })
 }

@@ -13,6 +13,7 @@ static int open_handles(const char *folder) {
 }
 
 static void close_handles(void) {
+    meshwork_leaf_shutdown_within(leaf, 0);
     meshwork_leaf_shutdown(leaf);
     meshwork_leaf_close(leaf);
     meshwork_leaf_watch_end(watch);

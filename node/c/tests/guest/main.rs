@@ -239,6 +239,9 @@ fn the_forked_child_in_c_tries_each_function_with_a_handle() {
     assert!(functions.len() > 60);
 
     for (name, _) in functions {
-        assert!(tried.contains(&format!("REFUSED({name}(")), "{name}");
+        // A child may close its handles, which does not affect the parent.
+        let closes = name.contains("_shutdown") || name.ends_with("_close");
+        let check = if closes { "" } else { "REFUSED(" };
+        assert!(tried.contains(&format!("{check}{name}(")), "{name}");
     }
 }

@@ -248,7 +248,7 @@ impl UploadQueue {
         self.waiting.len()
     }
 
-    pub(super) fn list(&self) -> Vec<Upload> {
+    pub(crate) fn list(&self) -> Vec<Upload> {
         let shown = self.waiting.values().map(|upload| Upload {
             key: upload.file().key.to_string(),
             bytes: upload.file().bytes,

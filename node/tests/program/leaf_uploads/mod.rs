@@ -191,7 +191,7 @@ fn an_upload_outlasts_restarts_of_its_device_and_a_crash_of_its_member() {
     leaf.upload_bytes("photos/cam/film", &noise(4_000_000))
         .unwrap();
     until_sent(&leaf, 1_000_000);
-    drop(leaf);
+    leaf.close_within(Duration::ZERO).unwrap_err();
     let leaf = reopen(&folder, &options);
     until_sent(&leaf, 1_500_000);
     assert!(line.total() < leaf.uploads()[0].sent + 700_000);
