@@ -120,7 +120,7 @@ class Node:
     def watch(self, prefix: str, timeout: Optional[float] = None) -> Watch:
         """Reports changes of the keys with a prefix, such as "sensors/", on any node."""
     def stop(self) -> None:
-        """Stops the node. Its data stays in the folder."""
+        """Delivers the waiting writes for up to 5 s, and stops the node. The log reports the rest."""
     def __enter__(self) -> Node: ...
     def __exit__(self, *why: object) -> None: ...
 

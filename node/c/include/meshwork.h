@@ -124,7 +124,10 @@ int meshwork_join_with(const char *folder, const char *ticket, const char *name,
 /* Creates a ticket that admits one node, and is valid for this number of seconds. */
 int meshwork_invite(const meshwork_node *node, unsigned valid_seconds, char **ticket);
 
-/* Stops a node. Its data stays in the folder. The pointer is invalid afterwards. */
+/*
+ * Delivers the waiting writes for up to 5 s, and stops a node. A warning in the log reports the rest,
+ * which stays in the folder until the next start. The pointer is invalid afterwards.
+ */
 void meshwork_stop(meshwork_node *node);
 
 /*

@@ -47,6 +47,7 @@ mod javascript;
 mod keep;
 mod kinds;
 mod laws;
+mod leaf_closing;
 mod leaf_uploads;
 mod leaves;
 mod linked;

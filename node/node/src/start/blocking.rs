@@ -234,16 +234,26 @@ impl BlockingMesh {
         Ok(self.running().1.block_on(work))
     }
 
-    /// Stops the node, and returns when it has ended.
+    /// Delivers the waiting writes for up to 5 s, stops the node, and returns when it has ended.
     ///
+    /// A warning in the log reports the rest, which the node delivers after its next start.
     /// All acknowledged writes are on the disk, and waiting calls return an error. In a forked
     /// process, this does nothing.
     ///
     /// # Panics
     /// Within an async task.
     pub fn stop(&self) {
+        let stop = async {
+            // A program that only writes and stops would otherwise end before its first connection.
+            if let Err(RequestError::Refused(rest)) = self.mesh().synced(STOP_DELIVERS_WITHIN).await
+            {
+                tracing::warn!(%rest, "the node stops, and delivers the rest after its next start");
+            }
+            self.mesh().stop().await;
+        };
+
         // In a forked process, the error is ignored, because the node continues in its parent.
-        self.try_wait(self.mesh().stop()).ok();
+        self.try_wait(stop).ok();
     }
 }
 
@@ -256,6 +266,9 @@ impl Drop for BlockingMesh {
         }
     }
 }
+
+/// The same time as for a closing leaf.
+const STOP_DELIVERS_WITHIN: Duration = Duration::from_secs(5);
 
 /// Creates a runtime with one thread for the node. Callers wait on their own threads.
 fn runtime() -> Runtime {
