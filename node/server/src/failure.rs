@@ -262,6 +262,7 @@ impl From<LogError> for DoorFailure {
             LogError::Write(error) => error.into(),
             LogError::Read(error) => error.into(),
             LogError::TooLarge { .. } => Self::too_large(error),
+            LogError::ForeignReceipt => Self::bad("bad_cursor", error),
             LogError::Incomplete { .. } => Self::unavailable("unavailable", error),
             LogError::Json { .. } | LogError::Snapshot { .. } => Self::internal(error),
             _ => Self::internal(error),

@@ -1,9 +1,8 @@
 //! `meshwork log consume`: prints the entries that a consumer has not confirmed, and confirms them.
 
 use std::ffi::OsString;
-use std::io::Write;
 use std::path::Path;
-use std::process::{self, Command, Stdio};
+use std::process;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::thread;
@@ -11,6 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 use meshwork::internals::doors::answers::logs::{UnconfirmedEntries, UnconfirmedEntry};
+use meshwork::internals::platform::keeper;
 use meshwork_base::locked::Locked;
 use meshwork_sync::{Key, Prefix};
 use serde::de::IgnoredAny;
@@ -21,8 +21,8 @@ use super::client::NodeClient;
 use super::events::{Events, Frame};
 use super::exit::{Exit, Failure, INTERRUPTED};
 use super::key::{Reach, prefix_bytes};
-use super::output;
 use super::signals::Signals;
+use super::{loader, output};
 
 #[derive(Debug, Args)]
 pub(crate) struct ConsumeArgs {
@@ -35,7 +35,7 @@ pub(crate) struct ConsumeArgs {
     /// Wait for further entries until Ctrl-C, also while the node restarts
     #[arg(long, short)]
     follow: bool,
-    /// Skip the entries before this time, such as 2h for two hours ago, or 2026-12-24T18:00:00Z
+    /// Let a new consumer skip the entries before this time, such as 2h for two hours ago, or 2026-12-24T18:00:00Z
     #[arg(long, value_parser = super::undelete::past, value_name = "TIME", allow_hyphen_values = true)]
     since: Option<u64>,
     /// The largest number of entries in one batch, up to 200
@@ -64,19 +64,33 @@ struct RunningConsumer<'a> {
     stop: Arc<Locked<CleanStop>>,
     /// The last reported outage, which is not repeated for each attempt.
     outage: Option<String>,
+    /// Whether the command has checked that `--since` applies.
+    has_start: bool,
+    /// Whether the node has reported entries that expired unread.
+    has_gap: bool,
 }
 
 /// Lets a signal end the command only between two batches, so that the next run repeats no entry.
 struct CleanStop {
     has_batch: bool,
     is_asked: bool,
+    /// The process of the running loader.
+    loader: Option<u32>,
     exit_code: i32,
 }
 
 /// The pause before a follower asks its node again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
+const CLOCKS_DIFFER_MS: u64 = 1_000;
+
+const GAP_ADVICE: &str = "run the consumer more often, or give the entries a longer lifetime";
+
 pub(super) fn run(folder: &Path, args: &ConsumeArgs) -> Result<(), Failure> {
+    if !args.peek && args.command.is_empty() {
+        loader::refuse_pipe()?;
+    }
+
     let mut consumer = RunningConsumer {
         folder,
         args,
@@ -84,10 +98,17 @@ pub(super) fn run(folder: &Path, args: &ConsumeArgs) -> Result<(), Failure> {
         // A signal is the ordinary end of a follower.
         stop: CleanStop::listen(if args.follow { 0 } else { INTERRUPTED })?,
         outage: None,
+        has_start: false,
+        has_gap: false,
     };
 
     if !args.follow {
-        return consumer.catch_up();
+        consumer.catch_up()?;
+        if consumer.has_gap {
+            let message = format!("{} may have missed entries", args.name);
+            return Err(Failure::new(Exit::Incomplete, message).hint(GAP_ADVICE));
+        }
+        return Ok(());
     }
 
     loop {
@@ -101,11 +122,12 @@ impl CleanStop {
         let stop = Arc::new(Locked::new(Self {
             has_batch: false,
             is_asked: false,
+            loader: None,
             exit_code,
         }));
 
         let shared = Arc::clone(&stop);
-        Signals::each(Signals::listen, move || {
+        Signals::each(Signals::listen_to_hangups, move || {
             shared.lock().handle_signal();
             true
         })?;
@@ -117,6 +139,8 @@ impl CleanStop {
             process::exit(self.exit_code);
         }
         if std::mem::replace(&mut self.is_asked, true) {
+            // The signal of a terminal has not reached the loader.
+            self.loader.into_iter().for_each(keeper::terminate_group);
             process::exit(INTERRUPTED);
         }
         output::note("# stopping after this batch; press Ctrl-C again to stop at once");
@@ -193,36 +217,62 @@ impl RunningConsumer<'_> {
         let path = || {
             let consumer = args.reach.path("consumers", &args.name);
             let logs = consumer.with("prefix", prefix_bytes(&args.prefix));
-            logs.with("limit", args.batch.to_string())
+            let batch = logs.with("limit", args.batch.to_string());
+            match args.since {
+                Some(at_ms) => batch.with("since_ms", at_ms.to_string()),
+                None => batch,
+            }
         };
 
         loop {
             let batch: UnconfirmedEntries = self.persist(|client| client.get(path()))?;
-            if batch.missing > 0 {
-                output::note(format_args!(
-                    "# some entries follow later: no reachable replica has all keys of {} of 4096 partitions",
-                    batch.missing
-                ));
-            }
+            self.report(&batch);
 
             let has_entries = !batch.entries.is_empty();
-            let is_last = !batch.more || has_entries && (args.once || args.peek);
-            if has_entries {
-                self.process(batch)?;
+            if has_entries || batch.expired_since_ms.is_some() {
+                self.process(&batch)?;
             }
-            if is_last {
+            if !batch.more || has_entries && (args.once || args.peek) {
                 return Ok(());
             }
         }
     }
 
-    fn process(&mut self, mut batch: UnconfirmedEntries) -> Result<(), Failure> {
+    /// Names the entries that the consumer does not get.
+    fn report(&mut self, batch: &UnconfirmedEntries) {
+        let name = &self.args.name;
+        if batch.missing > 0 {
+            output::note(format_args!(
+                "# some entries follow later: no reachable replica has all keys of {} of 4096 partitions",
+                batch.missing
+            ));
+        }
+
+        if let Some(at_ms) = batch.expired_since_ms {
+            self.has_gap = true;
+            output::note(format_args!(
+                "# entries that arrived after {} may have expired or been deleted before {name} read them",
+                output::date(at_ms)
+            ));
+        }
+
+        // The node limits the start to its own time, which can differ a little.
+        let is_first = !std::mem::replace(&mut self.has_start, true);
+        let start_ms = batch.since_ms.unwrap_or(0);
+        if is_first && self.args.since > Some(start_ms + CLOCKS_DIFFER_MS) {
+            output::note(format_args!(
+                "# {name} has run before, so it continues at its position, and --since skips nothing further"
+            ));
+        }
+    }
+
+    /// Delivers a batch, and confirms it together with its report of a gap.
+    fn process(&mut self, batch: &UnconfirmedEntries) -> Result<(), Failure> {
         let args = self.args;
         self.stop.lock().has_batch = true;
 
-        batch.entries.retain(|it| Some(it.at_ms) >= args.since);
         if !batch.entries.is_empty() {
-            deliver(&batch.entries, args)?;
+            self.deliver(&batch.entries)?;
         }
 
         if !args.peek {
@@ -234,37 +284,19 @@ impl RunningConsumer<'_> {
         self.stop.lock().end_batch();
         Ok(())
     }
-}
 
-const RECEIVER_FAILED: &str = "its batch is not confirmed, so the next run passes it again. \
-    With --batch 1, the command stops at the entry that fails; skip that with --batch 1 --once, and no program";
+    /// Passes a batch to the user's program, or else prints it.
+    fn deliver(&self, entries: &[UnconfirmedEntry]) -> Result<(), Failure> {
+        let lines = entries.iter().map(|entry| line_of(entry, self.args));
+        let lines = lines.collect::<Result<Vec<_>, _>>()?;
+        let Some((program, arguments)) = self.args.command.split_first() else {
+            return loader::print(&lines);
+        };
 
-/// Passes a batch to the user's program, or else prints it.
-fn deliver(entries: &[UnconfirmedEntry], args: &ConsumeArgs) -> Result<(), Failure> {
-    let lines = entries.iter().map(|entry| line_of(entry, args));
-    let lines = lines.collect::<Result<Vec<_>, _>>()?;
-    let Some((program, arguments)) = args.command.split_first() else {
-        return lines.iter().try_for_each(output::line);
-    };
-
-    let name = program.display();
-    let mut command = Command::new(program);
-    let started = command.args(arguments).stdin(Stdio::piped()).spawn();
-    let mut child = started
-        .map_err(|error| Failure::new(Exit::Failed, format!("cannot start {name}: {error}")))?;
-
-    // A program may end without reading its input, and its exit code then decides alone.
-    if let Some(mut input) = child.stdin.take() {
-        drop(input.write_all((lines.join("\n") + "\n").as_bytes()));
-    }
-
-    let status = child.wait()?;
-    match status.success() {
-        true => Ok(()),
-        false => Err(
-            Failure::new(Exit::Failed, format!("{name} has failed ({status})"))
-                .hint(RECEIVER_FAILED),
-        ),
+        let started = |process| self.stop.lock().loader = Some(process);
+        let loaded = loader::load(&lines, program, arguments, started);
+        self.stop.lock().loader = None;
+        loaded
     }
 }
 

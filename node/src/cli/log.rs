@@ -36,8 +36,8 @@ pub(crate) enum LogCommand {
     Read(EntriesArgs),
     /// Print the new entries of all streams under a prefix, and remember them in the mesh
     ///
-    /// Printed entries count as processed. To lose none if their receiver fails, name the receiver
-    /// after `--`.
+    /// Entries in a terminal or a file count as processed. A pipe is refused, because its reader may
+    /// fail: name the reader after `--`. The exit code 9 reports entries that expired unread.
     Consume(super::consume::ConsumeArgs),
 }
 

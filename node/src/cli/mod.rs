@@ -52,6 +52,7 @@ pub(crate) mod leave;
 pub(crate) mod leaves;
 pub(crate) mod link;
 pub(crate) mod list;
+mod loader;
 pub(crate) mod lock;
 mod lock_stream;
 pub(crate) mod log;

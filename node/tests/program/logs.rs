@@ -1,11 +1,14 @@
 //! Tests event logs from the command line.
 
+use std::fs::{File, read_to_string};
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 use serde_json::{Value as Json, json};
 
-use crate::site::Site;
+use crate::fleet::does;
+use crate::recovery::words;
+use crate::site::{Site, eventually};
 
 fn lines(site: &Site, from: &str) -> Vec<Json> {
     let read = site.ok(&["log", "read", "orders/7", "--from", from, "--json"]);
@@ -57,6 +60,8 @@ fn a_consumer_confirms_a_batch_only_if_its_program_succeeds() {
     ];
 
     site.refuses(&[&consume[..], &["false"]].concat(), 1, "not confirmed");
+    site.refuses(&[&consume[..], &["true"]].concat(), 1, "without reading");
+    site.refuses(&consume, 2, "the output is a pipe");
     let line = site.ok(&[&consume[..], &["cat"]].concat());
     assert_eq!(line.lines().count(), 1);
     assert_eq!(line.parse::<Json>().unwrap()["value"], json!({"paid": 12}));
@@ -66,7 +71,7 @@ fn a_consumer_confirms_a_batch_only_if_its_program_succeeds() {
 #[test]
 fn a_following_consumer_outlasts_a_crash_of_its_node() {
     let mut site = Site::founded("one");
-    let mut follow = site.command(&["log", "consume", "orders/", "--as", "jobs/a", "--follow"]);
+    let mut follow = site.command(&words("log consume orders/ --as jobs/a --follow -- cat"));
     let mut follow = follow.stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(follow.stdout.take().unwrap()).lines();
 
@@ -86,24 +91,125 @@ fn a_following_consumer_outlasts_a_crash_of_its_node() {
     follow.wait().unwrap();
 }
 
+/// Runs a consumer with a file as its output. Returns the exit code, the last character of each
+/// entry, and the notes.
+fn consume(site: &Site, options: &str) -> (i32, String, String) {
+    let path = site.path("consumed");
+    let mut command = site.command(&words(&format!("log consume orders/ --as {options}")));
+    let ran = command
+        .stdout(File::create(&path).unwrap())
+        .output()
+        .unwrap();
+
+    let printed = read_to_string(path).unwrap();
+    let values = printed.lines().flat_map(|line| line.chars().last());
+    let notes = String::from_utf8(ran.stderr).unwrap();
+    (ran.status.code().unwrap(), values.collect(), notes)
+}
+
 #[test]
-fn a_consumer_peeks_skips_one_entry_and_begins_at_a_time() {
+fn a_consumer_peeks_and_skips_one_entry() {
     let site = Site::founded("one");
     for value in ["1", "2", "3"] {
         site.ok(&["log", "append", "orders/7", value]);
     }
-    let consume = |name, options: &[&str]| {
-        let printed = site.ok(&[&["log", "consume", "orders/", "--as", name], options].concat());
-        String::from_iter(printed.lines().flat_map(|line| line.chars().last()))
+
+    assert_eq!(
+        does(&site, "log consume orders/ --as jobs/a --peek")
+            .lines()
+            .count(),
+        3
+    );
+    assert_eq!(consume(&site, "jobs/a --batch 1 --once").1, "1");
+    assert_eq!(consume(&site, "jobs/a"), (0, "23".into(), String::new()));
+}
+
+#[test]
+fn only_a_new_consumer_skips_the_past_and_it_confirms_none_of_it() {
+    let site = Site::founded("one");
+    does(&site, "log append orders/7 1");
+    assert_eq!(consume(&site, "jobs/old").1, "1");
+    assert_eq!(consume(&site, "jobs/new --peek").1, "1");
+    assert_eq!(consume(&site, "jobs/new --since 0s").1, "");
+
+    // A service restarts with the same command line.
+    does(&site, "log append orders/7 2");
+    assert_eq!(consume(&site, "jobs/new --since 0s").1, "2");
+    let (_, values, notes) = consume(&site, "jobs/old --since 0s");
+    assert_eq!(values, "2");
+    assert!(notes.contains("has run before"), "{notes}");
+
+    does(&site, "log append orders/7 3");
+    assert_eq!(consume(&site, "jobs/new").1, "3");
+    assert_eq!(consume(&site, "jobs/new --since 1h").1, "1");
+}
+
+#[test]
+fn a_consumer_reports_entries_that_have_expired_unread() {
+    let site = Site::founded("one");
+    assert_eq!(consume(&site, "jobs/a").0, 0);
+    does(&site, "log append orders/7 1 --expires 1s");
+    eventually("the entry expires", || {
+        does(&site, "log read orders/7").is_empty().then_some(())
+    });
+
+    for options in ["jobs/a --peek", "jobs/a"] {
+        let (code, _, notes) = consume(&site, options);
+        assert!(code == 9 && notes.contains("may have expired"), "{notes}");
+    }
+    assert_eq!(consume(&site, "jobs/a"), (0, String::new(), String::new()));
+}
+
+#[cfg(unix)]
+#[test]
+fn ctrl_c_lets_the_loader_finish_and_a_second_one_ends_it() {
+    use std::os::unix::process::CommandExt;
+
+    use crate::site::is_running;
+
+    let site = Site::founded("one");
+    let (started, gate) = (site.path("started"), site.path("gate"));
+    let loader = format!("echo $$ > {started}; until [ -e {gate} ]; do sleep 0.05; done; cat");
+    let interrupt = |value, times| {
+        site.ok(&["log", "append", "orders/7", value]);
+        std::fs::write(&started, "").unwrap();
+        let mut command = site.command(&words("log consume orders/ --as jobs/a --follow -- sh -c"));
+        command.arg(&loader).process_group(0);
+        let mut consumer = command
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let loader = eventually("the loader starts", || {
+            read_to_string(&started)
+                .ok()
+                .filter(|it| it.ends_with('\n'))
+        });
+
+        // A terminal signals the whole foreground group.
+        let mut notes = BufReader::new(consumer.stderr.take().unwrap()).lines();
+        let group = format!("kill -INT -{}", consumer.id());
+        for _ in 0..times {
+            let sent = std::process::Command::new("sh")
+                .args(["-c", &group])
+                .status();
+            assert!(sent.unwrap().success());
+            notes.next();
+        }
+        (consumer, loader)
     };
 
-    assert_eq!(consume("jobs/a", &["--peek"]), "123");
-    assert_eq!(consume("jobs/a", &["--batch", "1", "--once"]), "1");
-    assert_eq!(consume("jobs/a", &["--since", "1h"]), "23");
+    let (mut consumer, loader) = interrupt("1", 2);
+    assert_eq!(consumer.wait().unwrap().code(), Some(130));
+    eventually("the loader ends", || {
+        (!is_running(loader.trim())).then_some(())
+    });
+    assert_eq!(consume(&site, "jobs/a --peek").1, "1");
 
-    assert_eq!(consume("jobs/b", &["--since", "0s"]), "");
-    site.ok(&["log", "append", "orders/7", "4"]);
-    assert_eq!(consume("jobs/b", &[]), "4");
+    let (mut consumer, _) = interrupt("2", 1);
+    File::create(&gate).unwrap();
+    assert!(consumer.wait().unwrap().success());
+    assert_eq!(consume(&site, "jobs/a").1, "");
 }
 
 #[cfg(unix)]
@@ -111,10 +217,10 @@ fn a_consumer_peeks_skips_one_entry_and_begins_at_a_time() {
 fn a_stopped_consumer_confirms_its_running_batch() {
     let site = Site::founded("one");
     site.ok(&["log", "append", "orders/7", "1"]);
-    let consume = ["log", "consume", "orders/", "--as", "jobs/a"];
+    let follow = words("log consume orders/ --as jobs/a --follow -- sh -c");
 
     // The loader stops the consumer in the middle of its batch.
-    let loader = ["--follow", "--", "sh", "-c", "kill $PPID; cat"];
-    assert!(site.ok(&[&consume[..], &loader].concat()).ends_with("1\n"));
-    assert_eq!(site.ok(&consume), "");
+    let printed = site.ok(&[&follow[..], &["kill $PPID; cat"]].concat());
+    assert!(printed.ends_with("1\n"));
+    assert_eq!(consume(&site, "jobs/a").1, "");
 }

@@ -128,6 +128,23 @@ fn a_live_query_drops_a_reading_before_its_bundle_expires() {
 }
 
 #[test]
+fn sql_shows_the_time_of_a_reading_and_not_that_of_its_arrival() {
+    let site = Site::founded("hub");
+    let ticket = does(&site, "invite --leaf --append readings/");
+    let (offline, folder) = device(Leaf::options().address("127.0.0.1:0"), &ticket);
+    offline.log(LOG).append(1).unwrap();
+    drop(offline);
+
+    does(&site, "view create readings");
+    Leaf::open(&folder).unwrap().sync(PATIENCE).unwrap();
+    let entry = site.ok(&["log", "read", LOG, "--json"]);
+    let entry: serde_json::Value = entry.lines().next().unwrap().parse().unwrap();
+
+    let sql = "SELECT changed_ms FROM readings";
+    site.until_shown(&["query", "readings", sql], &entry["at_ms"].to_string());
+}
+
+#[test]
 fn a_leaf_reads_and_deletes_bundled_readings() {
     let site = Site::founded("hub");
     let (leaf, _folder) = device(
@@ -192,7 +209,10 @@ fn a_reading_that_a_schema_refuses_is_set_aside() {
 fn a_collector_continues_after_a_crash_and_gets_late_readings() {
     let mut site = Site::founded("hub");
     let consume = |site: &Site| {
-        let lines = does(site, "log consume readings/ --as collectors/a --json");
+        let lines = does(
+            site,
+            "log consume readings/ --as collectors/a --json -- cat",
+        );
         let entries = lines
             .lines()
             .map(|line| line.parse::<serde_json::Value>().unwrap());

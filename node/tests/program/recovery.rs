@@ -153,12 +153,13 @@ const FEATURES: &[Feature] = &[
         name: "consumers",
         set_up: |w| {
             w.server.does(r#"log append events/door "confirmed""#);
-            w.server.does("log consume events/ --as collectors/a");
+            w.server
+                .does("log consume events/ --as collectors/a -- cat");
         },
         offline: |w| w.laptop.does(r#"log append events/door "late""#),
         together: |w| {
             w.server
-                .soon("log consume events/ --as collectors/a", |new| {
+                .soon("log consume events/ --as collectors/a -- cat", |new| {
                     assert!(!new.contains("confirmed"), "{new}");
                     new.contains("late")
                 })

@@ -18,6 +18,8 @@ mod service;
 pub(crate) mod shared_flush;
 pub(crate) mod shell;
 pub(crate) mod sockets;
+#[cfg(feature = "program")]
+pub mod stdout;
 #[cfg(unix)]
 mod unix;
 mod write_file;

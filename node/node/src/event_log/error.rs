@@ -43,8 +43,14 @@ pub enum LogError {
         /// The message of `serde_json`.
         reason: String,
     },
-    /// A projection cannot continue, because some entries may be on unreachable members only. Try
-    /// again later.
+    /// The receipt is that of another consumer or prefix. The caller is at fault, and nothing was
+    /// confirmed.
+    #[error(
+        "this receipt belongs to another consumer: confirm a batch with the name and the prefix that have read it"
+    )]
+    ForeignReceipt,
+    /// A projection or a new consumer cannot continue, because some keys may be on unreachable
+    /// members only. Try again later.
     #[error(
         "no reachable member has all entries in {missing} of 4096 partitions: to continue without a network, mirror the namespace on this node"
     )]

@@ -259,7 +259,8 @@ where
                 true => DoubtedIds::Some(BTreeSet::new()),
                 false => DoubtedIds::All,
             };
-            return Ok((doubted, Some(self.log.present_place().await?)));
+            let place = self.log.mesh.present_place(&self.log.keys).await?;
+            return Ok((doubted, Some(place)));
         };
         let changed = self.log.changed(since, None, usize::MAX).await?;
         let doubted = match changed.lost {

@@ -99,7 +99,7 @@ impl EventLog {
         let since = match from.changes {
             _ if is_strong => None,
             Some(since) => Some(since),
-            None => Some(self.present_place().await?),
+            None => Some(self.mesh.present_place(&self.keys).await?),
         };
         let listed = self.list(from.after, limit).await?;
         let mut ids: BTreeSet<EntryId> = listed.ids.iter().copied().collect();
@@ -193,14 +193,6 @@ impl EventLog {
         Ok(read.into_iter().flatten().collect())
     }
 
-    /// Returns the present place in the order of changes of this node.
-    pub(super) async fn present_place(&self) -> Result<Cursor, LogError> {
-        match self.mesh.unwatched_place(&self.keys).await? {
-            Some(last) => Ok(last),
-            None => self.mesh.watched_place(&self.keys).await,
-        }
-    }
-
     /// Returns the entries that have changed since a place. It stops early when `late_max` of them
     /// have an id up to `after`.
     pub(super) async fn changed(
@@ -214,7 +206,7 @@ impl EventLog {
             upto: since,
             lost: None,
         };
-        let (end, mut late) = (self.present_place().await?, 0);
+        let (end, mut late) = (self.mesh.present_place(&self.keys).await?, 0);
         loop {
             let since = Since::Known(changed.upto);
             let part = self.mesh.changed_since(&self.keys, since).await;
@@ -244,6 +236,14 @@ impl EventLog {
 }
 
 impl Mesh {
+    /// Returns the present place in the order of changes of this node.
+    pub(super) async fn present_place(&self, keys: &Prefix) -> Result<Cursor, LogError> {
+        match self.unwatched_place(keys).await? {
+            Some(last) => Ok(last),
+            None => self.watched_place(keys).await,
+        }
+    }
+
     /// Returns the last change of this node if it misses changes under a prefix. A node that lacks
     /// some partitions knows their changes only during a watch.
     pub(super) async fn unwatched_place(&self, keys: &Prefix) -> Result<Option<Cursor>, LogError> {

@@ -79,6 +79,13 @@ pub struct UnconfirmedEntries {
     /// has their entries.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub missing: usize,
+    /// The time before which this consumer skips entries, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since_ms: Option<u64>,
+    /// Reports a gap: entries that arrived after this time may have expired, or were deleted, before
+    /// the consumer read them. Each answer has the report until one of them is confirmed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expired_since_ms: Option<u64>,
 }
 
 /// An entry, with the name of its log.

@@ -28,6 +28,9 @@ pub(super) struct ConsumerQuery {
     /// The time for which the node waits for an entry if there is none.
     #[cfg_attr(test, schemars(range(max = WAIT_MS_MAX)))]
     wait_ms: Option<u64>,
+    /// A new consumer skips the entries before this time, in milliseconds since 1970. A consumer
+    /// that has run before skips nothing further.
+    since_ms: Option<u64>,
     level: Option<String>,
     timeout_ms: Option<u64>,
 }
@@ -71,7 +74,11 @@ pub(super) async fn read(
     }
     let options = options(asked.level.as_deref(), asked.timeout_ms)?;
     let consumer = log_consumer(door.mesh.clone(), name, logs)?.with(options);
-    let consumer = consumer.limit(asked.limit.unwrap_or(PAGE_MAX));
+    let mut consumer = consumer.limit(asked.limit.unwrap_or(PAGE_MAX));
+    if let Some(since_ms) = asked.since_ms {
+        consumer = consumer.since(since_ms);
+    }
+
     let wait = Duration::from_millis(asked.wait_ms.unwrap_or(0).min(WAIT_MS_MAX));
     let batch = next_batch(consumer, wait).await?;
 
@@ -88,6 +95,8 @@ pub(super) async fn read(
         receipt: batch.receipt.to_string(),
         more: batch.more,
         missing: batch.missing,
+        since_ms: Some(batch.since_ms).filter(|at_ms| *at_ms > 0),
+        expired_since_ms: batch.expired_since_ms,
     }))
 }
 

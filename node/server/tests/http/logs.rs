@@ -119,6 +119,15 @@ async fn a_consumer_repeats_a_batch_until_it_is_confirmed() {
     assert_eq!(home.read(path).await["entries"], first["entries"]);
 
     let receipt = json!({"receipt": first["receipt"]}).to_string();
+    let other = (
+        "POST /v1/consumers/collectors/b",
+        &*receipt,
+        "400 bad_cursor",
+    );
+    home.refuses(&[other]).await;
+    let unconfirmed = home.read(&path.replace("/a?", "/b?")).await;
+    assert_eq!(unconfirmed["entries"], first["entries"]);
+
     home.change("/v1/consumers/collectors/a", receipt).await;
     let second = home.read(path).await;
     assert_eq!(second["entries"].as_array().unwrap().len(), 1);

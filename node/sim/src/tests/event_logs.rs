@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use meshwork_crdt::Op;
 use meshwork_node::internals::planted::{NodeBug, with};
-use meshwork_node::{EventLog, LogCursor, LogEntry, Options, Projection, RequestError};
+use meshwork_node::{EventLog, LogCursor, LogEntry, LogError, Options, Projection, RequestError};
 use meshwork_sync::{EntryId, Expires, Key, Lifetime, LostPlace, WriteError};
 
 use crate::queue::secs;
@@ -255,6 +255,7 @@ async fn consume(world: &World, machine: usize, consumed: &mut Vec<EntryId>) {
     loop {
         let batch = consumer.read().await.unwrap();
         assert!(batch.entries.len() <= 7);
+        assert_eq!(batch.expired_since_ms, None);
         consumed.extend(batch.entries.iter().map(|(_, entry)| entry.id));
 
         let receipt = batch.receipt.to_string().parse().unwrap();
@@ -373,6 +374,60 @@ fn the_marks_of_a_consumer_expire_after_their_last_entry() {
             deadline(&marks).await,
             deadline(&key(consumed[0])).await + 3_600_000
         );
+    });
+}
+
+#[test]
+fn a_consumer_learns_of_expired_entries_until_it_confirms_the_report() {
+    for has_crashed in [false, true] {
+        simulate(13, None, move |mut writers| async move {
+            writers.expires = Expires::After(Lifetime::new(secs(100)).unwrap());
+            let mut consumed = Vec::new();
+
+            // Neither the expiry of confirmed entries nor a crash after an idle time is a gap.
+            writers.append(3).await;
+            for _ in 0..10 {
+                writers.world.sleep(secs(30)).await;
+                consume(&writers.world, 0, &mut consumed).await;
+            }
+            writers.restart(0).await;
+            consume(&writers.world, 0, &mut consumed).await;
+
+            writers.append(3).await;
+            writers.world.sleep(secs(400)).await;
+            if has_crashed {
+                writers.restart(0).await;
+            }
+
+            let mesh = writers.world.mesh(0).unwrap();
+            let consumer = mesh.consumer("collectors/a", "orders/").unwrap();
+            let first = consumer.read().await.unwrap();
+            let since_ms = first.expired_since_ms.unwrap();
+            let lost = writers.oracle.keys().filter(|id| id.at_ms() >= since_ms);
+            assert_eq!((consumed.len(), lost.count()), (3, 3));
+
+            let again = consumer.read().await.unwrap();
+            assert_eq!(again.expired_since_ms, Some(since_ms));
+            consumer.confirm(&again.receipt).await.unwrap();
+            consume(&writers.world, 0, &mut consumed).await;
+        });
+    }
+}
+
+#[test]
+fn a_receipt_confirms_nothing_under_another_name_or_prefix() {
+    simulate(14, None, |mut writers| async move {
+        writers.append(2).await;
+        writers.heal().await;
+        let mesh = writers.world.mesh(0).unwrap();
+        let consumer = mesh.consumer("collectors/a", "orders/").unwrap();
+        let receipt = consumer.read().await.unwrap().receipt;
+
+        for (name, prefix) in [("collectors/b", "orders/"), ("collectors/a", "orders/7")] {
+            let other = mesh.consumer(name, prefix).unwrap();
+            assert_eq!(other.confirm(&receipt).await, Err(LogError::ForeignReceipt));
+            assert_eq!(other.read().await.unwrap().entries.len(), 2);
+        }
     });
 }
 

@@ -15,7 +15,8 @@ use std::time::Duration;
 
 use rustix::io::{Errno, FdFlags, fcntl_setfd};
 use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, getpid, getppid, kill_process, waitid, waitpid,
+    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, getpid, getppid, kill_process,
+    kill_process_group, waitid, waitpid,
 };
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep_until};
@@ -36,8 +37,18 @@ pub fn command(line: Option<&TcpStream>) -> io::Result<Command> {
     }
     adopt_orphans()?;
     let mut command = this_program()?;
-    command.process_group(0);
+    own_group(&mut command);
     Ok(command)
+}
+
+/// Gives a command its own process group, which the Ctrl-C of a terminal does not reach.
+pub fn own_group(command: &mut Command) {
+    command.process_group(0);
+}
+
+/// Asks all processes of a command with its [own group](own_group) to end.
+pub fn terminate_group(command: u32) {
+    told(pid_of(command).map_or(Ok(()), |pid| kill_process_group(pid, Signal::TERM)));
 }
 
 /// Asks all processes of a keeper to end.

@@ -14,7 +14,7 @@ use std::{env, io, thread};
 use win32job::{ExtendedLimitInfo, Job};
 use winsafe::{HPROCESS, co};
 
-pub use self::kill as terminate;
+pub use self::{kill as terminate, kill as terminate_group};
 use super::machine::{is_running, outlasts};
 use crate::platform::blocking;
 
@@ -27,9 +27,13 @@ pub fn command(line: Option<&TcpStream>) -> io::Result<Command> {
         socket2::SockRef::from(line).set_no_inherit(false)?;
     }
     let mut command = Command::new(env::current_exe()?);
-    // Ctrl-C then reaches only this program, which may let a job finish.
-    command.creation_flags(co::CREATE::NEW_PROCESS_GROUP.raw());
+    own_group(&mut command);
     Ok(command)
+}
+
+/// Gives a command its own process group, which the Ctrl-C of a console does not reach.
+pub fn own_group(command: &mut Command) {
+    command.creation_flags(co::CREATE::NEW_PROCESS_GROUP.raw());
 }
 
 /// Kills all processes of a keeper. Windows has no signal that asks any process to end.

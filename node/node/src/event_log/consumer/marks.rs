@@ -9,6 +9,7 @@ use meshwork_crdt::{ApplyOp, Draft, Object, Op};
 use meshwork_sync::{EntryId, Key};
 use serde::{Deserialize, Serialize};
 
+use super::position::MARKS;
 use crate::event_log::LogEntry;
 
 /// The first eight bytes of a BLAKE3 hash.
@@ -66,7 +67,7 @@ impl MarkGroup {
     /// Returns the end of the key of these marks.
     pub(super) fn name(self) -> String {
         let log = u64::from_be_bytes(self.log);
-        format!("done-{log:016x}-{:07x}", self.period)
+        format!("{MARKS}{log:016x}-{:07x}", self.period)
     }
 }
 

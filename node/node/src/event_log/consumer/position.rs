@@ -4,7 +4,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use meshwork_crdt::Op;
 use meshwork_sync::{Expires, InvalidKey, Key, KeyChange, Work, WorkFunction};
 
-use super::marks::MarkHash;
+use super::marks::{MarkHash, mark_hash};
 use super::receipt::BatchReceipt;
 use crate::event_log::LogError;
 use crate::event_log::read::PAGE_MAX;
@@ -16,6 +16,12 @@ pub struct ConsumerPosition {
     /// The keys of the position begin with this name and a slash.
     name: Key,
 }
+
+/// The beginnings of the names below that of a consumer.
+pub(super) const MARKS: &str = "done-";
+pub(super) const PLACE: &str = "place-";
+pub(super) const START: &str = "start-";
+pub(super) const EXPIRY: &str = "expiry-";
 
 /// The length of the longest name below that of a consumer.
 const OWN_NAME_BYTES: usize = 29;
@@ -34,31 +40,52 @@ impl ConsumerPosition {
     /// Stores the marks and the place of a receipt.
     ///
     /// # Errors
-    /// [`LogError::Write`]. The call can be repeated.
+    /// [`LogError::ForeignReceipt`], or [`LogError::Write`], after which the call can be repeated.
     pub async fn confirm(
         &self,
         mesh: &Mesh,
         receipt: &BatchReceipt,
         options: Options,
     ) -> Result<(), LogError> {
-        let writes = stream::iter(receipt.marks.clone()).map(|(group, marks)| {
+        if receipt.owner.is_some_and(|it| it.consumer != self.id()) {
+            return Err(LogError::ForeignReceipt);
+        }
+
+        let mut changes = Vec::<(String, Work)>::new();
+        for (group, marks) in receipt.marks.clone() {
             let work = WorkFunction::new(move |draft| marks.write(draft));
-            self.write(mesh, group.name(), work.into(), options)
-        });
+            changes.push((group.name(), work.into()));
+        }
+        if let Some(owner) = receipt.owner
+            && let Some(record) = owner.expiry
+        {
+            changes.push((
+                own_name(EXPIRY, owner.prefix),
+                Op::Put(record.encode()).into(),
+            ));
+        }
+
+        let writes =
+            stream::iter(changes).map(|(name, work)| self.write(mesh, name, work, options));
         writes.buffered(PAGE_MAX).try_collect::<()>().await?;
 
         // The place follows the marks. Otherwise a failed confirmation would hide its entries until
         // the next scan.
         if let Some((id, place)) = &receipt.place {
             let put = Op::Put(place.encode());
-            self.write(mesh, place_name(*id), put.into(), options)
+            self.write(mesh, own_name(PLACE, *id), put.into(), options)
                 .await?;
         }
         Ok(())
     }
 
-    pub(super) fn namespace(&self) -> &str {
-        self.name.namespace()
+    /// Returns the hash that names this consumer in its receipts.
+    pub(super) fn id(&self) -> MarkHash {
+        mark_hash(&[self.name.namespace().as_bytes(), self.name.name()])
+    }
+
+    pub(super) const fn name(&self) -> &Key {
+        &self.name
     }
 
     pub(super) fn key(&self, name: &str) -> Result<Key, InvalidKey> {
@@ -67,7 +94,7 @@ impl ConsumerPosition {
     }
 
     /// The lifetime of the namespace does not apply, because a mark must outlive its entry.
-    async fn write(
+    pub(super) async fn write(
         &self,
         mesh: &Mesh,
         name: String,
@@ -89,6 +116,6 @@ impl ConsumerPosition {
     }
 }
 
-pub(super) fn place_name(id: MarkHash) -> String {
-    format!("place-{:016x}", u64::from_be_bytes(id))
+pub(super) fn own_name(kind: &str, id: MarkHash) -> String {
+    format!("{kind}{:016x}", u64::from_be_bytes(id))
 }

@@ -8,6 +8,7 @@ use data_encoding::BASE64URL_NOPAD;
 use meshwork_sync::Cursor;
 use serde::{Deserialize, Serialize};
 
+use super::expiry::ExpiryRecord;
 use super::marks::{MarkGroup, MarkHash, NewMarks};
 use crate::event_log::read::PAGE_MAX;
 
@@ -15,12 +16,24 @@ use crate::event_log::read::PAGE_MAX;
 /// [`LogConsumer::confirm`](super::LogConsumer::confirm) takes.
 ///
 /// A receipt is text, so a program can store it together with its results, and confirm it after a
-/// crash. Any member accepts it, at any time and more than once.
+/// crash. Any member accepts it, at any time and more than once, but only for the consumer that
+/// has read the batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BatchReceipt {
     pub(super) marks: BTreeMap<MarkGroup, NewMarks>,
     /// The place behind the batch, and the hash that names its member and its prefix.
     pub(super) place: Option<(MarkHash, SearchPlace)>,
+    /// A receipt of release 0.4.0 ends before this field.
+    pub(super) owner: Option<ReceiptOwner>,
+}
+
+/// The consumer that has read a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ReceiptOwner {
+    pub(super) consumer: MarkHash,
+    pub(super) prefix: MarkHash,
+    /// The record to store with the marks.
+    pub(super) expiry: Option<ExpiryRecord>,
 }
 
 /// A text is not a [`BatchReceipt`]. The caller is at fault.
@@ -83,12 +96,23 @@ impl fmt::Display for BatchReceipt {
     }
 }
 
+/// The fields of a receipt before its owner.
+type Ownerless = (
+    BTreeMap<MarkGroup, NewMarks>,
+    Option<(MarkHash, SearchPlace)>,
+);
+/// The encoding of `None`.
+const NO_OWNER: u8 = 0;
+
 impl FromStr for BatchReceipt {
     type Err = ParseBatchReceipt;
 
     fn from_str(text: &str) -> Result<Self, ParseBatchReceipt> {
         let bytes = BASE64URL_NOPAD.decode(text.as_bytes());
-        let bytes = bytes.or(Err(ParseBatchReceipt))?;
+        let mut bytes = bytes.or(Err(ParseBatchReceipt))?;
+        if postcard::take_from_bytes::<Ownerless>(&bytes).is_ok_and(|(_, rest)| rest.is_empty()) {
+            bytes.push(NO_OWNER);
+        }
         let receipt: Self = postcard::from_bytes(&bytes).or(Err(ParseBatchReceipt))?;
 
         // Each group costs a write.
@@ -121,15 +145,26 @@ mod tests {
 
         let then = Some(StoredCursor("00000000000000ff-1-2a".parse().unwrap()));
         let after = Some(b"a".to_vec());
-        let receipt = BatchReceipt {
+        let mut receipt = BatchReceipt {
             marks: [(group, marks)].into(),
             place: Some(([1; 8], SearchPlace::Scan { after, then })),
+            owner: None,
         };
 
         let text =
             "AWnT6ldqztFy3epmAR9Xw9wfo4geAQcBAQEBAQEBAQEBAQFhARUwMDAwMDAwMDAwMDAwMGZmLTEtMmE";
         assert_eq!(group.name(), "done-69d3ea576aced172-019b55d");
-        assert_eq!(receipt.to_string(), text);
+        assert_eq!(text.parse().as_ref(), Ok(&receipt));
+
+        receipt.owner = Some(ReceiptOwner {
+            consumer: [2; 8],
+            prefix: [3; 8],
+            expiry: Some(ExpiryRecord::new(9)),
+        });
+        assert_eq!(
+            receipt.to_string(),
+            format!("{text}BAgICAgICAgIDAwMDAwMDAwEJAAA")
+        );
         assert_eq!(receipt.to_string().parse(), Ok(receipt));
         for wrong in ["", "start", "_w"] {
             assert_eq!(wrong.parse::<BatchReceipt>(), Err(ParseBatchReceipt));

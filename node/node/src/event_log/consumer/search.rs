@@ -30,6 +30,10 @@ pub(super) struct SearchStep {
     pub(super) more: bool,
     /// Whether the next search saves work if it begins at `place`.
     pub(super) has_advanced: bool,
+    /// Whether the step has listed entries, and thus cannot see the expired ones.
+    pub(super) has_scanned: bool,
+    /// Whether the step has reached the last entry that this member had before it.
+    pub(super) is_complete: bool,
     /// The number of partitions that no reachable member has completely.
     pub(super) missing: usize,
 }
@@ -53,24 +57,25 @@ impl EntryKey {
 }
 
 impl LogConsumer {
-    /// Looks for up to `limit` unconfirmed entries behind a place.
+    /// Looks for a batch of unconfirmed entries behind a place, without those before the start.
     pub(super) async fn search(
         &self,
         place: SearchPlace,
-        limit: usize,
+        start_ms: u64,
     ) -> Result<SearchStep, LogError> {
         match place {
-            SearchPlace::Scan { after, then } => self.scan(after, then, limit).await,
-            SearchPlace::Changes(cursor) => match self.follow(cursor.0, limit).await? {
+            SearchPlace::Scan { after, then } => self.scan(after, then, start_ms).await,
+            SearchPlace::Changes(cursor) => match self.follow(cursor.0, start_ms).await? {
                 Some(step) => Ok(step),
-                None => self.begin_scan(limit).await,
+                None => self.begin_scan(start_ms).await,
             },
-            SearchPlace::Unknown => self.begin_scan(limit).await,
+            SearchPlace::Unknown => self.begin_scan(start_ms).await,
         }
     }
 
     /// Searches the changes of this member. Returns `None` if it no longer knows them.
-    async fn follow(&self, cursor: Cursor, limit: usize) -> Result<Option<SearchStep>, LogError> {
+    async fn follow(&self, cursor: Cursor, start_ms: u64) -> Result<Option<SearchStep>, LogError> {
+        let end = self.mesh.present_place(&self.logs).await?;
         let changed = self.mesh.changed_since(&self.logs, Since::Known(cursor));
         let Ok(changed) = changed.await.ok_or(LogError::STOPPED)? else {
             return Ok(None);
@@ -85,33 +90,35 @@ impl LogConsumer {
         let behind = BTreeMap::from_iter(changed.keys.iter().cloned());
         let keys = changed.keys.into_iter().map(|(key, _)| key);
         let entries = keys.filter_map(EntryKey::of).collect();
-        let (unconfirmed, cut_at) = self.unconfirmed(entries, limit).await?;
+        let (unconfirmed, cut_at) = self.unconfirmed(entries, start_ms).await?;
         let upto = cut_at.and_then(|key| behind.get(&key).copied());
         Ok(Some(SearchStep {
             unconfirmed,
             place: SearchPlace::Changes(StoredCursor(upto.unwrap_or(changed.upto))),
             more,
             has_advanced,
+            has_scanned: false,
+            is_complete: upto.is_none() && changed.upto.has_reached(&end),
             missing: 0,
         }))
     }
 
     /// Takes the cursor before the first listing, so that the changes report each entry that
     /// arrives behind the scan.
-    async fn begin_scan(&self, limit: usize) -> Result<SearchStep, LogError> {
+    async fn begin_scan(&self, start_ms: u64) -> Result<SearchStep, LogError> {
         let mut then = None;
         if self.mesh.unwatched_place(&self.logs).await?.is_none() {
             then = Some(StoredCursor(self.mesh.watched_place(&self.logs).await?));
         }
 
-        self.scan(None, then, limit).await
+        self.scan(None, then, start_ms).await
     }
 
     async fn scan(
         &self,
         after: Option<Vec<u8>>,
         then: Option<StoredCursor>,
-        limit: usize,
+        start_ms: u64,
     ) -> Result<SearchStep, LogError> {
         let list = List {
             prefix: Some(self.logs.clone()),
@@ -127,9 +134,10 @@ impl LogConsumer {
         let names = listed.names.iter();
         let keys = names.flat_map(|name| Key::new(&self.logs.namespace, name));
         let entries = keys.filter_map(EntryKey::of).collect();
-        let (unconfirmed, cut_at) = self.unconfirmed(entries, limit).await?;
+        let (unconfirmed, cut_at) = self.unconfirmed(entries, start_ms).await?;
 
         let after = cut_at.map(|key| key.name().to_vec()).or(listed.next);
+        let is_complete = after.is_none() && listed.missing == 0;
         let place = match (after, then) {
             (after @ Some(_), then) => SearchPlace::Scan { after, then },
             (None, Some(cursor)) => SearchPlace::Changes(cursor),
@@ -140,17 +148,20 @@ impl LogConsumer {
             more: place != SearchPlace::Unknown,
             place,
             has_advanced: true,
+            has_scanned: true,
+            is_complete,
             missing: listed.missing,
         })
     }
 
-    /// Returns the first `limit` entries without a mark. If there are further ones, it also returns
-    /// the last returned key.
+    /// Returns the first batch of the entries without a mark. If there are further ones, it also
+    /// returns the last returned key.
     async fn unconfirmed(
         &self,
         mut entries: Vec<EntryKey>,
-        limit: usize,
+        start_ms: u64,
     ) -> Result<(Vec<EntryKey>, Option<Key>), LogError> {
+        entries.retain(|entry| entry.id.at_ms() >= start_ms);
         let groups = BTreeSet::from_iter(entries.iter().map(EntryKey::group));
         let reads = stream::iter(groups).map(|group| async move {
             let stored = self.read_own(&group.name()).await?;
@@ -164,8 +175,8 @@ impl LogConsumer {
             marks.is_none_or(|it| !it.contains(entry.id))
         });
 
-        let is_cut = entries.len() > limit;
-        entries.truncate(limit);
+        let is_cut = entries.len() > self.limit;
+        entries.truncate(self.limit);
         let last = entries.last().filter(|_| is_cut);
         let cut_at = last.map(|entry| entry.key.clone());
         Ok((entries, cut_at))

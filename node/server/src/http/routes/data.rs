@@ -133,7 +133,8 @@ routes! {
 
     /// Confirm a batch of a consumer
     ///
-    /// Any member accepts the receipt, at any time and more than once.
+    /// Any member accepts the receipt, at any time and more than once. 400 `bad_cursor`: the
+    /// receipt belongs to another consumer.
     POST "/v1/consumers/{namespace}/{name}" => consumers::confirm, Keys, Key(Write), About::default()
         .query::<consumers::ConfirmationQuery>().body::<consumers::Confirmation>()
         .answer::<Done>("The entries are confirmed.").fails(&[504, 507]);
