@@ -169,6 +169,7 @@ pub mod internals {
     };
     pub use crate::policy::mesh_links::note_old_target;
     pub use crate::policy::quotas::set_quota;
+    pub use crate::policy::restore::{SavedRule, replaces_setting};
     pub use crate::policy::schemas::{store_schema, stored_schemas};
     pub use crate::policy::visibility::{
         erasures_for, has_partial_list, may_know, partial_members,

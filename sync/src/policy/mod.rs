@@ -29,7 +29,7 @@ pub(crate) mod mesh_links;
 pub(crate) mod namespaces;
 pub(crate) mod quotas;
 pub(crate) mod removed_members;
-mod restore;
+pub(crate) mod restore;
 pub(crate) mod retention;
 pub(crate) mod revoked_issuers;
 pub(crate) mod rights;

@@ -11,9 +11,9 @@ use crate::records;
 
 impl Policy {
     /// The pattern and the limits that an operator has set.
-    const QUOTA: u16 = 28;
+    pub(super) const QUOTA: u16 = 28;
     /// The pattern as a grant has it. Nodes set this field by themselves, so it is apart from the limits.
-    const GRANTED: u16 = 29;
+    pub(super) const GRANTED: u16 = 29;
 }
 
 impl Policies {

@@ -1,15 +1,16 @@
-//! The part of a backup that describes the mesh: settings, views, tokens, tickets and rights.
+//! The part of a backup that describes the mesh: settings, schemas, quotas, tokens and rights.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_base::internals::MeshKey;
 use meshwork_crdt::ReplicaId;
 use meshwork_protocol::internals::{SavedMembers, adopt_mesh_key};
-use meshwork_sync::internals::was_valid_issuer;
+use meshwork_sync::internals::{SavedRule, replaces_setting, was_valid_issuer};
 use meshwork_sync::{Policy, is_own};
 use serde::{Deserialize, Serialize};
 
 use super::import::RestoreMode;
+use crate::driver::schemas::MeshSchema;
 use crate::mesh::Mesh;
 use crate::setup::is_restoring;
 
@@ -30,9 +31,9 @@ pub struct MeshRecords {
 /// The result of restoring [`MeshRecords`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct ImportedRecords {
-    /// Whether the records belong to this mesh. Another mesh takes only the settings and views.
+    /// Whether the records belong to this mesh. Another mesh takes no credentials or members.
     pub is_same_mesh: bool,
-    /// The namespaces with settings that were refused, each with the reason.
+    /// The namespaces and patterns with settings that were refused, each with the reason.
     pub refused: Vec<(String, String)>,
 }
 
@@ -58,7 +59,7 @@ impl MeshRecords {
     /// Merges the policies that another member has saved. The list of members stays.
     #[must_use]
     pub fn joined(mut self, other: Self) -> Self {
-        let mut all = std::collections::BTreeMap::<String, Policy>::new();
+        let mut all = BTreeMap::<String, Policy>::new();
         for (name, record) in self.policies.into_iter().chain(other.policies) {
             meshwork_sync::internals::merge_policy(all.entry(name).or_default(), record);
         }
@@ -67,12 +68,41 @@ impl MeshRecords {
         self
     }
 
-    /// Keeps only the records of some namespaces.
+    /// Returns the namespaces and patterns with settings that going back to these records replaces.
+    #[must_use]
+    pub fn replaced_settings(&self, present: &Self) -> BTreeSet<String> {
+        let known = BTreeMap::from_iter(present.policies.iter().map(|(name, it)| (name, it)));
+        let replaces = |name, saved| {
+            known
+                .get(name)
+                .is_some_and(|it| replaces_setting(saved, it))
+        };
+
+        let replaced = self.policies.iter().filter(|it| replaces(&it.0, &it.1));
+        replaced
+            .filter_map(|(name, saved)| subject_of(name, saved))
+            .collect()
+    }
+
+    /// Keeps only the settings, schemas and quotas of some namespaces.
     pub fn select(&mut self, is_wanted: impl Fn(&str) -> bool) {
         self.is_whole = false;
         self.members = SavedMembers::default();
-        self.policies
-            .retain(|(name, _)| !is_own(name) && is_wanted(name));
+        self.policies.retain(|(name, record)| {
+            subject_of(name, record).is_some_and(|it| it.split('/').next().is_some_and(&is_wanted))
+        });
+    }
+}
+
+/// Returns the namespace or the pattern to which a record applies, if it concerns the keys of
+/// applications.
+fn subject_of(name: &str, record: &Policy) -> Option<String> {
+    if !is_own(name) {
+        return Some(name.to_owned());
+    }
+    match SavedRule::of(name, record)? {
+        SavedRule::Schema(definition) => MeshSchema::pattern_in(definition),
+        SavedRule::Quota(pattern) | SavedRule::Owner(pattern) => Some(pattern),
     }
 }
 
@@ -118,13 +148,16 @@ pub async fn import_records(
         for (name, record) in &saved.policies {
             if imported.is_same_mesh {
                 policies.merge_record(name, record.clone());
-            } else if !is_own(name) {
+            } else if subject_of(name, record).is_some() {
                 policies.merge_settings(name, record.clone());
             }
         }
-        for (name, record) in saved.namespaces().filter(|_| mode == RestoreMode::GoBack) {
-            if let Err(error) = policies.revert_settings(name, record) {
-                imported.refused.push((name.clone(), error.to_string()));
+        for (name, record) in &saved.policies {
+            if mode == RestoreMode::GoBack
+                && let Some(subject) = subject_of(name, record)
+                && let Err(error) = policies.revert_settings(name, record)
+            {
+                imported.refused.push((subject, error.to_string()));
             }
         }
         if takes_over {

@@ -127,6 +127,11 @@ impl MeshSchema {
         Some(encode(&(pattern, packed))).filter(|it| it.len() <= 16 << 10)
     }
 
+    /// Returns the pattern in the stored form.
+    pub(crate) fn pattern_in(definition: &[u8]) -> Option<String> {
+        decode::<(String, Vec<u8>)>(definition).map(|(pattern, _)| pattern)
+    }
+
     fn decode(definition: &[u8]) -> Option<Self> {
         let ((pattern, packed), mut json) =
             (decode::<(String, Vec<u8>)>(definition)?, String::new());
