@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, BufReader, Cursor, Read, Write};
+use std::path::Path;
 use std::sync::Arc;
 
 use age::armor::ArmoredReader;
@@ -10,10 +11,12 @@ use age::{DecryptError, Decryptor, Encryptor, Identity, IdentityFile, Recipient}
 
 use crate::error::{BackupError, FailureKind, unreadable};
 
-/// The public keys for which a backup is encrypted. The default has none.
+/// The public keys for which a backup is encrypted. The default has none, and an encrypted node
+/// refuses it.
 #[derive(Clone, Debug, Default)]
 pub struct Recipients {
     encrypt_to: Vec<String>,
+    allows_plain: bool,
 }
 
 /// The file of a new backup.
@@ -50,8 +53,32 @@ impl std::fmt::Debug for Identities {
 impl Recipients {
     /// Checks public keys as `age-keygen` prints them.
     pub fn new(encrypt_to: Vec<String>) -> Result<Self, BackupError> {
-        let recipients = Self { encrypt_to };
+        let recipients = Self {
+            encrypt_to,
+            allows_plain: false,
+        };
         recipients.encrypt(Vec::new()).map(|_| recipients)
+    }
+
+    /// Asks for a backup without encryption, also from an encrypted node.
+    #[must_use]
+    pub const fn plain() -> Self {
+        Self {
+            encrypt_to: Vec::new(),
+            allows_plain: true,
+        }
+    }
+
+    /// Refuses a plain backup of an encrypted data folder, unless it is [asked for](Self::plain).
+    pub fn check(&self, folder: &Path) -> Result<(), BackupError> {
+        if !self.is_empty() || self.allows_plain || !meshwork_node::encryption::is_encrypted(folder)
+        {
+            return Ok(());
+        }
+
+        let message = "the data folder is encrypted, and the backup would not be";
+        let hint = "add --encrypt-to age1..., or --plain for a backup without encryption";
+        Err(BackupError::new(FailureKind::Usage, message).hint(hint))
     }
 
     /// Returns the same text for the same set of keys.

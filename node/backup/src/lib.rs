@@ -45,12 +45,14 @@ mod transport;
 mod web_agent;
 
 pub use age_file::{Identities, Recipients};
-pub use archive::{ArchiveFollower, ArchivePlan, ArchiveRun, SavedSpan, list_archive};
+pub use archive::{
+    ArchiveFollower, ArchivePlan, ArchiveRun, SavedSpan, ShorterRetention, list_archive,
+};
 pub use error::{BackupError, FailureKind};
 pub use file::{FileBackup, FileReport};
 pub use meshwork_node::internals::backup::RestoreMode;
 pub use observer::{BackupObserver, ProgressUnit};
-pub use restore::{BackupSource, LeftOutKey, RestoreReport, RestoredKeys};
+pub use restore::{BackupSource, LeftOutKey, RestoreLosses, RestoreReport, RestoredKeys};
 pub use saved::SourceOptions;
 pub use selection::Selection;
 pub use takeover::{Drill, MeshRestore};

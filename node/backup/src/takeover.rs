@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use meshwork_base::internals::MeshKey;
 use meshwork_base::wall_clock::now_ms;
+use meshwork_node::encryption::{FolderKey, UnlockedFolder};
 use meshwork_node::internals::backup::{MeshRecords, begin_restore, finish_restore};
 use meshwork_node::internals::strong::count_at;
 use meshwork_node::setup::{Keypair, Member, SetUp, SetupOptions};
@@ -204,7 +205,7 @@ impl MeshRestore {
 
 impl Drill {
     /// Restores a backup into the new folder `scratch`, under a mesh key that no member accepts. The
-    /// caller deletes this folder. With `key_file`, the drill also checks the saved mesh key.
+    /// folder is encrypted with a key that is never stored, and the caller deletes it. With `key_file`, the drill also checks the saved mesh key.
     pub fn run(
         mut backup: BackupSource,
         key_file: Option<&Path>,
@@ -228,6 +229,12 @@ impl Drill {
             mesh_name,
             plan: Takeover::plan(members, lost, now_ms()),
         };
+
+        // The backup may be encrypted, and deleting the folder would leave its blocks on the disk.
+        let mut folder_key = [0; 32];
+        getrandom::fill(&mut folder_key)?;
+        let _unlocked = UnlockedFolder::open_or_create(scratch, &FolderKey::from(folder_key))
+            .map_err(BackupError::failed)?;
 
         let local = Some(SocketAddr::from(([127, 0, 0, 1], 0)));
         let options = SetupOptions {

@@ -6,7 +6,7 @@ use clap::Args;
 use meshwork_backup::{Identities, Recipients};
 use zeroize::Zeroizing;
 
-use super::exit::Failure;
+use super::exit::{Exit, Failure};
 use super::folder_key::read_secret;
 use super::output_file::{OutputFile, Overwrite};
 use super::{input, output};
@@ -16,6 +16,9 @@ pub(crate) struct RecipientArgs {
     /// Encrypt the file for this public key from `age-keygen` (age1...); can be repeated
     #[arg(long, value_name = "RECIPIENT")]
     encrypt_to: Vec<String>,
+    /// Write the backup without encryption, although the data folder is encrypted
+    #[arg(long, conflicts_with = "encrypt_to")]
+    plain: bool,
 }
 
 #[derive(Debug, Args)]
@@ -26,25 +29,24 @@ pub(crate) struct IdentityArgs {
 }
 
 impl RecipientArgs {
-    pub(super) fn load(&self) -> Result<Recipients, Failure> {
-        Ok(Recipients::new(self.encrypt_to.clone())?)
-    }
-
-    pub(super) fn warn_if_plain(&self, folder: &Path) {
-        if self.encrypt_to.is_empty() && meshwork::encryption::is_encrypted(folder) {
-            output::note(
-                "# unlike the data folder, this backup is not encrypted: see --encrypt-to",
-            );
+    /// Returns the recipients for a backup of the node in a data folder.
+    pub(super) fn load(&self, folder: &Path) -> Result<Recipients, Failure> {
+        if self.plain {
+            return Ok(Recipients::plain());
         }
+
+        let recipients = Recipients::new(self.encrypt_to.clone())?;
+        recipients.check(folder)?;
+        Ok(recipients)
     }
 
-    /// Creates the file of a backup, and warns if its name promises an encryption that is not requested.
+    /// Creates the file of a backup, unless its name promises an encryption that is not requested.
     pub(super) fn create(&self, path: &Path, overwrite: Overwrite) -> Result<OutputFile, Failure> {
-        if self.encrypt_to.is_empty() && path.extension().is_some_and(|it| it == "age") {
-            output::note(format_args!(
-                "# {} is NOT encrypted: add --encrypt-to age1...",
-                path.display()
-            ));
+        let is_unasked = self.encrypt_to.is_empty() && !self.plain;
+        if is_unasked && path.extension().is_some_and(|it| it == "age") {
+            let name = output::one_line(&path.to_string_lossy());
+            let message = format!("despite its name, {name} would not be encrypted");
+            return Err(Failure::new(Exit::Usage, message).hint("add --encrypt-to age1..."));
         }
         OutputFile::create(path, overwrite)
     }

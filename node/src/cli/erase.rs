@@ -10,8 +10,10 @@ use serde_json::json;
 
 use super::api_path::ApiPath;
 use super::client::NodeClient;
+use super::confirm::{self, PlannedLoss};
 use super::exit::{Exit, Failure};
-use super::{confirm, key, output};
+use super::key_count::KeyCount;
+use super::{key, output};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -46,10 +48,7 @@ pub(crate) struct EraseArgs {
 
 pub(crate) fn run(folder: &Path, args: &EraseArgs) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
-    let post = |route: &str, question: String| {
-        if !args.yes {
-            confirm::ask(question)?;
-        }
+    let post = |route: &str| {
         let body = json!({"prefixes": args.prefixes, "timeout_ms": args.timeout.as_millis()});
         door.post(ApiPath::from(route).patient(args.timeout), &body)
     };
@@ -57,15 +56,16 @@ pub(crate) fn run(folder: &Path, args: &EraseArgs) -> Result<(), Failure> {
     let report: ErasureReport = if args.list {
         door.get("erasures")?
     } else if args.reopen {
-        post(
-            "erasures/reopen",
-            format!("Reopen {named}? Backups and offline leaves can then bring erased data back."),
-        )?
+        if !args.yes {
+            confirm::ask(format_args!(
+                "Reopen {named}? Backups and offline leaves can then bring erased data back."
+            ))?;
+        }
+        post("erasures/reopen")?
     } else {
-        post(
-            "erasures",
-            format!("Erase {named} on all machines, for good?"),
-        )?
+        let plan = || Ok(Some(planned_loss(&door, &args.prefixes)));
+        confirm::accept_loss(args.yes.into(), plan)?;
+        post("erasures")?
     };
     if args.json {
         output::json(&report)?;
@@ -84,6 +84,24 @@ pub(crate) fn run(folder: &Path, args: &EraseArgs) -> Result<(), Failure> {
         ))?;
     }
     check(&report)
+}
+
+/// A path without keys loses something too: its history, and the edits of offline machines.
+fn planned_loss(door: &NodeClient, paths: &[String]) -> PlannedLoss {
+    // The other paths are not shown, so they need no listing.
+    let describe = |(place, path): (usize, &String)| {
+        let named = in_words(std::slice::from_ref(path));
+        if path.ends_with('/') && place < confirm::ITEMS_SHOWN {
+            format!("{named}: {} now", KeyCount::below(door, path))
+        } else {
+            named
+        }
+    };
+
+    PlannedLoss {
+        effect: "erase this data with its history on all machines, for good".to_owned(),
+        items: paths.iter().enumerate().map(describe).collect(),
+    }
 }
 
 /// Fails with all parts that are not done.

@@ -10,6 +10,7 @@ use indicatif::HumanBytes;
 use meshwork::internals::{FolderTrash, TrashedFile};
 use serde_json::json;
 
+use super::confirm::{self, PlannedLoss};
 use super::exit::{Exit, Failure};
 use super::output::{self, counted, one_line};
 use super::synced_folder::absolute;
@@ -30,6 +31,9 @@ pub(crate) struct TrashArgs {
     /// Delete everything in the trash of the synced folder now
     #[arg(long)]
     empty: bool,
+    /// Empty the trash without asking for confirmation
+    #[arg(long, short, requires = "empty")]
+    yes: bool,
     /// Print one JSON object per file
     #[arg(long, conflicts_with = "empty")]
     json: bool,
@@ -55,8 +59,14 @@ pub(crate) struct RestoreFilesArgs {
 pub(super) fn show(args: &TrashArgs) -> Result<(), Failure> {
     let (trash, rest) = trash_of(&args.path)?;
     if args.empty {
+        if !rest.as_os_str().is_empty() {
+            let message = "--empty deletes the whole trash, also the files outside of this path";
+            return Err(Failure::new(Exit::Usage, message).hint("name the synced folder itself"));
+        }
+        confirm::accept_loss(args.yes.into(), || Ok(planned_loss(&trash.list()?)))?;
         return Ok(trash.empty()?);
     }
+
     let files = trash.list()?;
     for file in files.iter().filter(|file| file.path.starts_with(&rest)) {
         let path = file.path.to_string_lossy();
@@ -72,6 +82,17 @@ pub(super) fn show(args: &TrashArgs) -> Result<(), Failure> {
         ))?;
     }
     Ok(())
+}
+
+fn planned_loss(files: &[TrashedFile]) -> Option<PlannedLoss> {
+    let count = counted(files.len(), "file");
+    let size = HumanBytes(files.iter().map(|it| it.bytes).sum());
+    let describe = |it: &TrashedFile| format!("{}  {}", it.day, it.path.display());
+
+    (!files.is_empty()).then(|| PlannedLoss {
+        effect: format!("delete {count} ({size}) from the trash for good"),
+        items: files.iter().map(describe).collect(),
+    })
 }
 
 pub(super) fn restore(args: &RestoreFilesArgs) -> Result<(), Failure> {

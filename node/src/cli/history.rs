@@ -19,10 +19,11 @@ use ureq::http::Method;
 
 use super::api_path::ApiPath;
 use super::client::{NodeClient, WithJson};
+use super::confirm::{self, PlannedLoss};
 use super::exit::{Exit, Failure};
 use super::key::{self, prefix_bytes};
 use super::selection::{self, Selection};
-use super::{confirm, output, show};
+use super::{output, show};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -113,6 +114,13 @@ pub(super) fn each_deleted(
     }
 }
 
+/// Whether deleted keys under a prefix can be restored. A replica that does not answer may have some.
+pub(super) fn has_deleted(door: &NodeClient, prefix: &str) -> Result<bool, Failure> {
+    let page: DeletedPage<DeletedKey> =
+        door.get(ApiPath::from("deleted").with("prefix", prefix))?;
+    Ok(!page.deleted.is_empty() || page.next.is_some() || !page.silent.is_empty())
+}
+
 /// The names of the replicas that did not answer.
 #[derive(Debug, Default)]
 pub(super) struct Silent(Vec<String>);
@@ -150,18 +158,24 @@ fn print_versions(door: &NodeClient, key: &Key, args: &HistoryArgs) -> Result<()
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     for (number, version) in (1..).zip(&versions) {
-        let fate = match version.deleted {
-            true => "deleted",
-            false => "replaced",
-        };
         table.add_row([
             format!("{number}"),
-            format!("{fate} {}", moment(version.until_ms)),
+            fate(version),
             HumanBytes(version.bytes).to_string(),
             preview(key, version),
         ]);
     }
     output::line(table.trim_fmt())
+}
+
+/// Says how and when an earlier value has ended.
+fn fate(version: &KeyVersion) -> String {
+    let verb = if version.deleted {
+        "deleted"
+    } else {
+        "replaced"
+    };
+    format!("{verb} {}", moment(version.until_ms))
 }
 
 /// The beginning of an earlier value on one line.
@@ -221,10 +235,31 @@ pub(super) fn none_deleted(prefix: &Prefix) -> Failure {
     Failure::new(Exit::NotFound, message)
 }
 
+/// Lists the earlier values without their contents, which are often secrets.
+fn planned_purge(
+    door: &NodeClient,
+    key: &Key,
+    timeout: Duration,
+) -> Result<Option<PlannedLoss>, Failure> {
+    let (versions, Silent(silent)) = versions(door, key, usize::MAX, timeout)?;
+    let count = output::counted(versions.len(), "earlier value");
+
+    let known = versions
+        .iter()
+        .map(|it| format!("{}, {}", fate(it), HumanBytes(it.bytes)));
+    let unknown = silent
+        .iter()
+        .map(|name| format!("any values on {name}, which did not answer"));
+    let items = Vec::from_iter(known.chain(unknown));
+    Ok((!items.is_empty()).then(|| PlannedLoss {
+        effect: format!("erase {count} of {key} for good"),
+        items,
+    }))
+}
+
 fn purge(door: &NodeClient, key: &Key, args: &HistoryArgs) -> Result<(), Failure> {
-    if !args.yes {
-        confirm::ask(format_args!("Erase all earlier values of {key} for good?"))?;
-    }
+    confirm::accept_loss(args.yes.into(), || planned_purge(door, key, args.timeout))?;
+
     let path = ApiPath::of("versions", key).within(args.timeout);
     let answer: WithJson<PurgedVersions> = door.send(Method::DELETE, path, b"")?;
     let mut silent = Silent::default();

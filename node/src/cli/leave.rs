@@ -1,6 +1,5 @@
 //! `meshwork leave`: removes this node from its mesh for good.
 
-use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,17 +12,16 @@ use ureq::http::Method;
 
 use super::api_path::ApiPath;
 use super::client::{NodeClient, WithJson};
-use super::confirm::is_confirmed;
 use super::exit::{Exit, Failure, INTERRUPTED};
 use super::signals::Signals;
-use super::{output, span};
+use super::{confirm, output, span};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The node gives its keys and files to the other members, lets another node vote in its place, says \
 goodbye and stops. Until then Ctrl-C cancels, and the node stays a member. If the time runs out first, the \
-remaining data stays in the data folder, and the exit code is 5. Cold storage stays a member while it has the only copy of a file. On a terminal the command asks \
-for confirmation. To stop a node for a while, press Ctrl-C where `meshwork up` runs.
+remaining data stays in the data folder, and the exit code is 5. Cold storage stays a member while it has the only copy of a file. The command asks for \
+confirmation, so a script needs --yes. To stop a node for a while, press Ctrl-C where `meshwork up` runs.
 
 Examples:
   meshwork leave
@@ -66,9 +64,8 @@ pub(crate) fn run(folder: &Path, args: &LeaveArgs) -> Result<(), Failure> {
     if heirs == Heirs::Some {
         question.insert_str(0, &files_alone(&report.status));
     }
-    if !args.yes && io::stdin().is_terminal() && !is_confirmed(question)? {
-        output::note("cancelled: the node stays in the mesh");
-        return Ok(());
+    if !args.yes {
+        confirm::ask(question)?;
     }
     let mut spaces = report.room.iter().flat_map(|it| &it.members);
     let is_cold = spaces.any(|it| it.cold && it.id == report.id);

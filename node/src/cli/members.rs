@@ -1,6 +1,5 @@
 //! `meshwork members`: lists, limits and removes members, and assigns their roles.
 
-use std::io::IsTerminal;
 use std::path::Path;
 use std::time::Duration;
 
@@ -348,14 +347,14 @@ pub(super) fn rights_in_words(may: &[String]) -> String {
     }
 }
 
-/// A limited member has no vote. Scripts are only warned, because the command has never asked them.
+/// A limited member has no vote.
 fn confirm_loss_of_vote(door: &NodeClient, args: &LimitArgs) -> Result<(), Failure> {
     let Some(warning) = last_majority::warning(door, &args.node) else {
         return Ok(());
     };
     output::note(warning);
 
-    if args.yes || !std::io::stdin().is_terminal() {
+    if args.yes {
         return Ok(());
     }
     let question = format!("Limit {} anyway?", output::one_line(&args.node));

@@ -45,6 +45,7 @@ pub(crate) mod input;
 pub(crate) mod keep;
 pub(crate) mod keeper;
 pub(crate) mod key;
+mod key_count;
 mod key_file;
 pub(crate) mod last_majority;
 pub(crate) mod laws;

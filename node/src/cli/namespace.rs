@@ -16,7 +16,10 @@ use ureq::http::Method;
 
 use super::api_path::percent;
 use super::client::{NodeClient, WithJson};
+use super::confirm::{self, PlannedLoss};
 use super::exit::{Exit, Failure};
+use super::history::has_deleted;
+use super::key_count::KeyCount;
 use super::missing::check_namespace;
 use super::{claim, output, span, until};
 
@@ -90,7 +93,8 @@ The settings apply on all nodes; settings that you do not name stay as they are.
 not change.
 
 --history is how long deleted and overwritten values can be restored with `meshwork undelete`: 7 \
-days by default. 0 keeps no such values, and deletes those that exist.
+days by default. 0 keeps no such values, and deletes those that exist. In a namespace with data, \
+the command asks before it shortens the history or the lifetime.
 
 --together and --copies add machines that mirror the namespace, as `meshwork keep` does on one \
 node. The replicas of each key, and the quorum of a write, stay the same.
@@ -128,12 +132,17 @@ pub(crate) struct NamespaceSetArgs {
     /// Store the content of each file on this many machines, 1 to 8; `usual` is 2, or 3 with three zones
     #[arg(long, value_parser = copies, value_name = "NUMBER")]
     file_copies: Option<Copies>,
+    /// Shorten the history or the lifetime without asking for confirmation
+    #[arg(long, short)]
+    yes: bool,
 }
 
 /// How long deleted and overwritten values are kept, in milliseconds. `None` is the default of a
 /// week.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct HistoryTime(Option<u64>);
+
+const USUAL_HISTORY_MS: u64 = 7 * 24 * 3_600_000;
 
 fn history(text: &str) -> Result<HistoryTime, String> {
     let time = match text {
@@ -294,6 +303,7 @@ fn set(folder: &Path, args: &NamespaceSetArgs) -> Result<(), Failure> {
     }
     let body = Json::Object(body).to_string();
     let door = NodeClient::open(folder)?;
+    confirm::accept_loss(args.yes.into(), || planned_loss(&door, args))?;
     door.send::<Done>(Method::PUT, settings_path(&args.name), body.as_bytes())?;
     if args.expires.is_some() && check_namespace(&door, &args.name).is_ok() {
         output::note(
@@ -301,6 +311,45 @@ fn set(folder: &Path, args: &NamespaceSetArgs) -> Result<(), Failure> {
         );
     }
     Ok(())
+}
+
+/// Returns the effects of a shorter history or lifetime, unless the namespace has no data.
+fn planned_loss(
+    door: &NodeClient,
+    args: &NamespaceSetArgs,
+) -> Result<Option<PlannedLoss>, Failure> {
+    if args.history.is_none() && args.expires.is_none() {
+        return Ok(None);
+    }
+    let known: NamespaceAnswer = door.get(settings_path(&args.name))?;
+    let time = |ms| humantime::format_duration(Duration::from_millis(ms));
+
+    let mut items = Vec::new();
+    let present_ms = known.history_ms.unwrap_or(USUAL_HISTORY_MS);
+    let history_ms = args.history.map(|it| it.0.unwrap_or(USUAL_HISTORY_MS));
+    if let Some(ms) = history_ms.filter(|it| *it < present_ms) {
+        let (wanted, present) = (time(ms), time(present_ms));
+        items.push(format!("deleted and overwritten values stay for {wanted} instead of {present}, and older ones go now"));
+    }
+    if let Some(Expires::After(lifetime)) = args.expires
+        && known.expires_ms.is_none_or(|it| lifetime.ms() < it)
+    {
+        let wanted = time(lifetime.ms());
+        items.push(format!(
+            "each key that is written from now on is deleted {wanted} later"
+        ));
+    }
+    if items.is_empty() || known.strong {
+        return Ok(None);
+    }
+
+    let prefix = format!("{}/", args.name);
+    let keys = KeyCount::below(door, &prefix);
+    let has_data = !keys.is_zero() || has_deleted(door, &prefix)?;
+    Ok(has_data.then(|| PlannedLoss {
+        effect: format!("shorten the time for which {prefix} keeps data. It has {keys}"),
+        items,
+    }))
 }
 
 fn show(folder: &Path, args: &NamespaceShowArgs) -> Result<(), Failure> {

@@ -12,8 +12,10 @@ use ureq::http::Method;
 
 use super::api_path::ApiPath;
 use super::client::NodeClient;
+use super::confirm::{self, PlannedLoss};
 use super::exit::{Exit, Failure};
-use super::{confirm, output};
+use super::key_count::KeyCount;
+use super::output;
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
@@ -99,12 +101,8 @@ pub(crate) fn run(folder: &Path, command: &ProjectCommand) -> Result<(), Failure
             report(&answer, &format!("{user} now owns {}.", named.project))
         }
         ProjectCommand::Delete { named, yes } => {
-            if !yes {
-                let shown = output::one_line(&named.project);
-                confirm::ask(format!(
-                    "Delete the project {shown} with its history, for good?"
-                ))?;
-            }
+            let plan = || Ok(Some(planned_loss(&node, &named.project)));
+            confirm::accept_loss((*yes).into(), plan)?;
             delete(&node, &named.project)
         }
     }
@@ -164,6 +162,16 @@ fn report(answer: &ProjectChanged, done: &str) -> Result<(), Failure> {
             .hint("check `meshwork project members` when all members are reachable"));
     }
     Ok(())
+}
+
+fn planned_loss(node: &NodeClient, project: &str) -> PlannedLoss {
+    let keys = KeyCount::below(node, &format!("{}/", project.trim_end_matches('/')));
+    PlannedLoss {
+        effect: format!(
+            "delete the project {project} for good, with its members, its history and {keys}"
+        ),
+        items: Vec::new(),
+    }
 }
 
 fn delete(node: &NodeClient, project: &str) -> Result<(), Failure> {

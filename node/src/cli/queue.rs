@@ -14,6 +14,7 @@ use ureq::http::Method;
 
 use super::api_path::{ApiPath, percent};
 use super::client::{NodeClient, WithJson};
+use super::confirm::{self, PlannedLoss};
 use super::exit::Failure;
 use super::input::read_stdin;
 use super::nearest::NearestName;
@@ -62,7 +63,13 @@ pub(crate) enum QueueCommand {
     /// Retry a failed job
     Retry(FailedArgs),
     /// Delete a failed job
-    Drop(FailedArgs),
+    Drop {
+        #[command(flatten)]
+        failed: FailedArgs,
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -162,8 +169,10 @@ pub(crate) fn run(folder: &Path, command: &QueueCommand) -> Result<ExitCode, Fai
             let path = format!("{}/retry", args.path());
             NodeClient::open(folder)?.send::<Done>(Method::POST, path, b"")?;
         }
-        QueueCommand::Drop(args) => {
-            NodeClient::open(folder)?.send::<Done>(Method::DELETE, args.path(), b"")?;
+        QueueCommand::Drop { failed, yes } => {
+            let door = NodeClient::open(folder)?;
+            confirm::accept_loss((*yes).into(), || failed.planned_loss(&door).map(Some))?;
+            door.send::<Done>(Method::DELETE, failed.path(), b"")?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -185,6 +194,17 @@ fn path(queue: &str) -> String {
 impl FailedArgs {
     fn path(&self) -> String {
         format!("{}/jobs/{}", path(&self.queue), self.job)
+    }
+
+    fn planned_loss(&self, door: &NodeClient) -> Result<PlannedLoss, Failure> {
+        let Self { queue, job } = self;
+        let status: QueueAnswer = door.get(path(queue))?;
+        let listed = status.failed.iter().filter(|it| it.job == *job);
+
+        Ok(PlannedLoss {
+            effect: format!("delete the failed job {job} of the queue {queue} for good"),
+            items: listed.map(|it| show::text(&it.payload)).collect(),
+        })
     }
 }
 

@@ -20,8 +20,8 @@ use super::{input, output};
 #[command(after_help = "\
 Saves the strong group as it is at one moment: strong namespaces, their keys, sequences and the \
 last fencing token. It leaves out locks, elections and keys that end with a session. Any node can \
-do this while a majority of the voters answers. The file is encrypted only with --encrypt-to; only its owner may read \
-it. If the command is interrupted, no file is left behind.
+do this while a majority of the voters answers. Only its owner may read the file. It is encrypted only with \
+--encrypt-to, and an encrypted node needs either that option or --plain. If the command is interrupted, no file is left behind.
 
 Example:
   meshwork strong backup bank-today.strong")]
@@ -61,9 +61,10 @@ pub(crate) struct RestoreArgs {
 
 pub(crate) fn backup(folder: &Path, args: &BackupArgs) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
+    let recipients = args.recipients.load(folder)?;
     let file = args.recipients.create(&args.file, args.overwrite)?;
     let (name, is_printed) = (file.name().to_owned(), file.is_standard_output());
-    let mut file = encrypting(&args.recipients.load()?, file)?;
+    let mut file = encrypting(&recipients, file)?;
     let read = fetch(&door)?;
     let backup = Backup::decode(&read).map_err(|error| Failure::from(error).hint(AGAIN))?;
     let written = file.write_all(&read).and_then(|()| file.finish());

@@ -1,6 +1,5 @@
 //! `meshwork undelete`: restores deleted and overwritten values.
 
-use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -138,7 +137,11 @@ fn undelete_all(door: &NodeClient, prefix: &Prefix, args: &UndeleteArgs) -> Resu
         return Err(none_deleted(prefix));
     }
     if !args.yes {
-        ask(keys.len(), prefix)?;
+        let (count, shown) = (keys.len(), output::one_line(&prefix.to_string()));
+        confirm::ask_first(
+            format_args!("Restore {count} deleted keys that begin with {shown}?"),
+            &format!("{count} keys that begin with {shown} can be restored"),
+        )?;
     }
     let template = "{bar:30} {pos} of {len} keys, {eta} left";
     let bar = output::progress(Some(keys.len() as u64), template);
@@ -164,18 +167,6 @@ fn undelete_all(door: &NodeClient, prefix: &Prefix, args: &UndeleteArgs) -> Resu
     ended?;
     silent.tell(": run the same command again when they are online");
     Ok(all.check()?)
-}
-
-fn ask(count: usize, prefix: &Prefix) -> Result<(), Failure> {
-    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-        let message = format!(
-            "{count} keys that begin with {prefix} can be restored, and there is no terminal to ask for confirmation"
-        );
-        return Err(Failure::new(Exit::Usage, message).hint("to restore them all, add --yes"));
-    }
-    confirm::ask(format_args!(
-        "Restore {count} deleted keys that begin with {prefix}?"
-    ))
 }
 
 /// Parses a past time, and returns it in milliseconds since 1970.

@@ -61,7 +61,7 @@ fn come_and_go(sites: &mut [Site], tact: Duration, start: Instant) {
     old[1].up();
     at(9, "node 3 goes, and node 2 is killed meanwhile");
     let mut leave = old[GOES]
-        .command(&["leave", "--patience", "60s"])
+        .command(&["leave", "--patience", "60s", "--yes"])
         .spawn()
         .unwrap();
     sleep(tact / 20);

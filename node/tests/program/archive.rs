@@ -122,7 +122,10 @@ fn a_further_run_adds_the_difference_and_each_state_can_be_restored() {
         report["added_bytes"].as_u64().unwrap() < 120_000,
         "{report}"
     );
-    ok(&site, &format!("restore --from nas --at {between} notes/"));
+    ok(
+        &site,
+        &format!("restore --from nas --at {between} notes/ --yes"),
+    );
     assert_eq!(ok(&site, "get notes/a"), "first");
     fails(&site, "restore --from nas --at 1h", 4, "goes back only to");
 
@@ -153,7 +156,7 @@ fn damage_changes_nothing_and_a_further_backup_replaces_lost_objects() {
     {
         let intact = fs::read(&object).unwrap();
         fs::write(&object, &intact[1..]).unwrap();
-        fails(&site, "restore --from nas", 6, "is damaged");
+        fails(&site, "restore --from nas --yes", 6, "is damaged");
         assert_eq!(ok(&site, "get notes/a"), "later");
         fs::write(&object, intact).unwrap();
     }
@@ -186,15 +189,15 @@ fn retention_waits_for_other_writers_and_keeps_the_last_complete_snapshot() {
     ok(&site, "backup --to nas");
     put_photo(&site, 100_001);
     let lock = File::create(path(&site).join("locks/write-1")).unwrap();
-    ok(&site, "backup --to nas --keep 0s");
+    ok(&site, "backup --to nas --keep 0s --yes");
     assert_eq!(objects(&site, "contents").len(), 2);
     lock.set_modified(SystemTime::now() - Duration::from_secs(61))
         .unwrap();
-    ok(&site, "backup --to nas --keep 0s");
+    ok(&site, "backup --to nas --keep 0s --yes");
     assert_eq!(objects(&site, "contents").len(), 1);
 
     let bytes = put_photo(&site, 100_002);
-    for mut writer in [(); 3].map(|()| start(&site, "backup --to nas --keep 0s")) {
+    for mut writer in [(); 3].map(|()| start(&site, "backup --to nas --keep 0s --yes")) {
         assert!(writer.0.wait().unwrap().success());
     }
     let complete = now();
@@ -203,9 +206,9 @@ fn retention_waits_for_other_writers_and_keeps_the_last_complete_snapshot() {
     fs::remove_dir_all(site.folder().join("content")).unwrap();
     site.up();
     for _ in 0..2 {
-        fails(&site, "backup --to nas --keep 0s", 9, "photos/photo");
+        fails(&site, "backup --to nas --keep 0s --yes", 9, "photos/photo");
     }
-    ok(&site, &format!("restore --from nas --at {complete}"));
+    ok(&site, &format!("restore --from nas --at {complete} --yes"));
     assert!(photo(&site) == bytes);
 }
 
@@ -274,18 +277,18 @@ fn a_follower_outlasts_an_outage_and_pruning_and_its_log_is_checked() {
     until_saved(&site);
     let between = now();
     for _ in 0..2 {
-        ok(&site, "backup --to nas --keep 0s");
+        ok(&site, "backup --to nas --keep 0s --yes");
     }
     ok(&site, "put notes/a second");
     kill("-INT", &follower.0.id().to_string());
     assert!(follower.0.wait().unwrap().success());
     let lag = status(&site)["lag_ms"].as_u64();
 
-    ok(&site, &format!("restore --from nas --at {between}"));
+    ok(&site, &format!("restore --from nas --at {between} --yes"));
     assert_eq!(ok(&site, "get notes/a"), "first");
     fs::remove_file(&objects(&site, "logs")[0]).unwrap();
     fails(&site, "restore --from nas", 6, "is missing");
-    fails(&site, "restore --from nas --partial", 9, "is missing");
+    fails(&site, "restore --from nas --partial --yes", 9, "is missing");
     assert_eq!(ok(&site, "get notes/a"), "second");
     assert!(status(&site)["lag_ms"].as_u64() > lag);
 }

@@ -64,11 +64,11 @@ fn all_keys_come_back_in_another_mesh_and_one_by_one_in_this() {
     differ.sort_unstable();
     assert_eq!(differ, ["notes/paper", "stats/visits", "tags/x", "tasks/x"]);
     site.shows(
-        &["restore", file, "notes/", "tags/x"],
+        &["restore", file, "notes/", "tags/x", "--yes"],
         "Restored 2 keys; unchanged: 3",
     );
     assert_eq!(site.ok(&["get", "stats/visits"]).trim(), "8");
-    site.ok(&["restore", file]);
+    site.ok(&["restore", file, "--yes"]);
     assert_eq!(shown(&site), before);
     assert_eq!(site.ok(&["get", "notes/new"]).trim(), "stays");
     site.shows(&["restore", file], "Restored 0 keys; unchanged: 11");
@@ -94,7 +94,7 @@ fn strong_keys_are_in_a_backup_of_everything() {
     site.ok(&["del", "bank/alice"]);
     site.shows(&["restore", file, "--merge"], "Restored 0 keys");
     site.ok(&["put", "bank/alice", "3"]);
-    site.ok(&["restore", file, "bank/alice"]);
+    site.ok(&["restore", file, "bank/alice", "--yes"]);
     assert_eq!(site.ok(&["get", "bank/alice"]).trim(), "100");
     site.shows(&["restore", file], "Restored 0 keys; unchanged: 2");
     let other = Site::voter();
@@ -128,7 +128,7 @@ fn a_file_that_is_no_whole_backup_changes_nothing() {
     // An editor on Windows adds a byte-order mark, and ends lines with CRLF.
     let saved = format!("\u{feff}{}", whole.replace('\n', "\r\n"));
     fs::write(file, saved).unwrap();
-    site.ok(&["restore", file]);
+    site.ok(&["restore", file, "--yes"]);
     assert_eq!(site.ok(&["get", "notes/a"]).trim(), "then");
 }
 
@@ -156,7 +156,7 @@ fn a_restore_touches_exactly_the_keys_that_were_asked_for() {
         (&["notes/pap", "photos/"], &["notes/pap", "photos/cat"]),
     ] {
         put_all("now");
-        site.ok(&[&["restore", file], asked].concat());
+        site.ok(&[&["restore", file, "--yes"], asked].concat());
         for name in names {
             let value = site.ok(&["get", name]);
             let is_restored = restored.contains(&name);
@@ -238,7 +238,7 @@ fn concurrent_values_come_back_as_such() {
     site.ok(&["backup", file]);
     for spoil in [&["put", "notes/x", "spoilt"][..], &["del", "notes/x"]] {
         site.ok(spoil);
-        site.ok(&["restore", file, "notes/x"]);
+        site.ok(&["restore", file, "notes/x", "--yes"]);
         assert_eq!(values(), before);
         site.shows(&["restore", file], "Restored 0 keys; unchanged: 1");
     }
@@ -279,9 +279,9 @@ fn pipes_devices_and_links_are_written_to_and_read_from() {
         let output = shell(&site, line);
         assert!(output.status.success(), "{line}: {output:?}");
         let from = [
-            "M restore -",
-            "M restore /dev/stdin",
-            "M restore <(cat home.json)",
+            "M restore - --yes",
+            "M restore /dev/stdin --yes",
+            "M restore <(cat home.json) --yes",
         ];
         for from in from {
             site.ok(&["put", "notes/a", "now"]);

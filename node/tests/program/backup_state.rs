@@ -76,11 +76,19 @@ fn a_backup_has_the_contents_of_files_or_names_the_missing_ones() {
     site.up();
     let lacking = site.path("lacking.json");
     site.refuses(&["backup", &lacking], 9, "the content of album/photo");
-    site.refuses(&["restore", &lacking], 9, "the content of album/photo");
+    site.refuses(
+        &["restore", &lacking, "--yes"],
+        9,
+        "the content of album/photo",
+    );
     site.ok(&["put", "album/photo", "newer"]);
-    site.refuses(&["restore", &lacking], 9, "the content of album/photo");
+    site.refuses(
+        &["restore", &lacking, "--yes"],
+        9,
+        "the content of album/photo",
+    );
     assert_eq!(site.ok(&["get", "album/photo"]), "newer");
-    site.ok(&["restore", &whole, "album/"]);
+    site.ok(&["restore", &whole, "album/", "--yes"]);
     assert!(photo_on(&site) == photo);
 }
 
@@ -94,7 +102,7 @@ fn a_deleted_file_comes_back_while_the_other_member_sleeps() {
     laptop.stop();
     eventually("the laptop is off", || (site.alive() == 1).then_some(()));
     site.ok(&["files", "rm", "album/photo"]);
-    site.ok(&["restore", &file]);
+    site.ok(&["restore", &file, "--yes"]);
     assert!(photo_on(&site) == photo);
 }
 
@@ -120,7 +128,7 @@ fn damage_changes_nothing_and_an_edit_needs_its_flag() {
     fs::write(&plain, edited).unwrap();
     site.refuses(&["restore", &plain], 6, "--edited");
     assert_eq!(site.ok(&["get", "bank/b"]), "now");
-    let restored = site.run(&["restore", &plain, "--edited"]);
+    let restored = site.run(&["restore", &plain, "--edited", "--yes"]);
     let warning = String::from_utf8(restored.stderr).unwrap();
     assert!(
         warning.contains("no replicated state for 1 key"),
@@ -167,9 +175,9 @@ fn a_document_that_goes_back_keeps_an_offline_edit() {
     });
     let good = backup(&site, "good.json");
     edit(&site, "BAD one two");
-    laptop.ok(&["restore", &backup(&site, "bad.json")]);
+    laptop.ok(&["restore", &backup(&site, "bad.json"), "--yes"]);
     edit(&laptop, "BAD one two three");
-    site.ok(&["restore", &good]);
+    site.ok(&["restore", &good, "--yes"]);
     site.ok(&["restore", &backup(&laptop, "offline.json"), "--merge"]);
     assert_eq!(site.ok(&["doc", "cat", "notes/d"]), "one two three");
 }
@@ -203,7 +211,7 @@ fn a_document_with_other_fields_goes_back_and_keeps_offline_edits() {
     doc.put(ROOT, "added", true).unwrap();
     doc.increment(ROOT, "kept", 100).unwrap();
     send(&mut doc);
-    site.shows(&["restore", &good], "Restored 1 key");
+    site.shows(&["restore", &good, "--yes"], "Restored 1 key");
     doc.put(&tea, "done", true).unwrap();
     doc.put(&list, 2, "rice").unwrap();
     doc.increment(ROOT, "kept", 1).unwrap();
@@ -230,7 +238,7 @@ fn a_document_is_never_deleted_while_the_values_beside_it_go_back() {
     assert!(edit(b"one two").status.success());
     post(&site, "keys/notes/d", add);
     let before = state().unwrap();
-    site.ok(&["restore", &good]);
+    site.ok(&["restore", &good, "--yes"]);
     let after = state().unwrap();
     // A chunk that was deleted and written again would have another dot.
     let kept = Vec::from_iter(after.as_document().unwrap().chunks());

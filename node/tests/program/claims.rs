@@ -21,7 +21,7 @@ fn the_first_claim_wins_and_no_api_changes_it() {
     site.refuses(&["claim", "names/ann", "user-18"], 6, "user-17");
     site.ok(&["put", "notes/a", "x"]);
     let changes = "put names/ann x;put names/bob x --expires 1h;del names/ann;incr names/n;log append names/l 1;\
-        doc edit names/d --append x;files put names/ Cargo.toml;namespace set names --expires 1h;namespace create names --strong;\
+        doc edit names/d --append x;files put names/ Cargo.toml;namespace set names --expires 1h --yes;namespace create names --strong;\
         namespace create notes --claims;del meshwork.claims/epoch";
     for change in changes.split(';') {
         site.refuses(&change.split(' ').collect::<Vec<_>>(), 6, "claims");

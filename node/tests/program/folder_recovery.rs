@@ -84,7 +84,7 @@ fn a_folder_sends_the_versions_that_a_restored_node_lacks() {
 fn an_expired_file_is_not_sent_again() {
     let desk = Desk::new(server(), &[]);
     desk.site
-        .ok(&["namespace", "set", "photos", "--expires", "2s"]);
+        .ok(&["namespace", "set", "photos", "--expires", "2s", "--yes"]);
     desk.write("note", "short");
     desk.wait();
     desk.folder("pause");

@@ -58,7 +58,8 @@ fn an_archive_of_a_later_format_is_neither_read_nor_written() {
     ok(&site, "put notes/a now");
 
     let owners = site.root.path().join("archive/owner");
-    let owner = fs::read_dir(&owners).unwrap().next().unwrap().unwrap();
+    let entries = fs::read_dir(&owners).unwrap().map(Result::unwrap);
+    let owner = entries.min_by_key(fs::DirEntry::file_name).unwrap();
     let later = format!("9{}", owner.file_name().display());
     fs::rename(owner.path(), owners.join(later)).unwrap();
 

@@ -23,6 +23,7 @@ mod claims;
 mod clients;
 mod cold_storage;
 mod demo;
+mod destroying;
 mod encryption;
 mod erase;
 mod expiry;
@@ -363,13 +364,13 @@ fn a_node_that_leaves_says_whether_all_was_handed_over() {
     let mut first = Site::founded("one");
     let mut second = Site::joined("two", &first.invite());
     second.ok(&["put", "notes/today", "handed over", "--level", "local"]);
-    second.ok(&["leave", "--patience", "20s"]);
+    second.ok(&["leave", "--patience", "20s", "--yes"]);
     assert!(second.ended().success());
     assert_eq!(
         first.ok(&["get", "notes/today", "--level", "local"]),
         "handed over"
     );
-    let (code, said) = first.fails(&["leave", "--patience", "1s"]);
+    let (code, said) = first.fails(&["leave", "--patience", "1s", "--yes"]);
     assert!(
         code == 5 && said.contains("keep the folder"),
         "nobody is left to take it: {said}"

@@ -122,7 +122,7 @@ fn who_is_removed_and_reaches_one_member_alone_is_told_what_that_says() {
 fn who_left_is_not_brought_back_by_a_supervisor() {
     let first = Site::founded("one");
     let mut second = Site::joined("two", &first.invite());
-    second.ok(&["leave", "--patience", "20s"]);
+    second.ok(&["leave", "--patience", "20s", "--yes"]);
     assert!(second.ended().success());
     for _ in 0..2 {
         second.refuses(&["up"], 7, "meshwork invite");

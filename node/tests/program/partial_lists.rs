@@ -46,7 +46,7 @@ fn a_gateway_stores_nothing_about_another_customer() {
     let cloud = server();
     let rival = gateway(&cloud, "rival-gateway", "--write rivalry/");
     does(&rival, "put rivalry/price 3 --level quorum");
-    does(&cloud, "namespace set rivalry --history 1d");
+    does(&cloud, "namespace set rivalry --history 1d --yes");
     does(&cloud, "token create rival-token --write rivalry/");
 
     let mut first = gateway(&cloud, "acme-first", "--write acme/");

@@ -119,7 +119,7 @@ fn a_live_query_drops_a_reading_before_its_bundle_expires() {
         });
     };
     counts(2);
-    does(&site, "namespace set readings --expires 8s");
+    does(&site, "namespace set readings --expires 8s --yes");
     send(&site, 2..4);
     counts(4);
     counts(2);
@@ -171,7 +171,14 @@ fn a_leaf_reads_and_deletes_bundled_readings() {
 fn each_reading_has_its_own_deadline() {
     let site = Site::founded("hub");
     for (lifetime, numbers) in [("1h", 0..2), ("1s", 2..4)] {
-        site.ok(&["namespace", "set", "readings", "--expires", lifetime]);
+        site.ok(&[
+            "namespace",
+            "set",
+            "readings",
+            "--expires",
+            lifetime,
+            "--yes",
+        ]);
         send(&site, numbers);
     }
     eventually("two expire", || (names(&site).len() == 2).then_some(()));

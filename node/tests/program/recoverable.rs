@@ -126,7 +126,7 @@ fn two_restores_at_once_double_nothing() {
         add();
         for mut restore in both
             .each_ref()
-            .map(|it| start(it, &format!("restore {file}")))
+            .map(|it| start(it, &format!("restore {file} --yes")))
         {
             assert!(restore.0.wait().unwrap().success());
         }

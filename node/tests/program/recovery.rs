@@ -179,7 +179,7 @@ const FEATURES: &[Feature] = &[
         name: "settings",
         set_up: |w| {
             w.server
-                .does("namespace set empty --expires 30d --history 0");
+                .does("namespace set empty --expires 30d --history 0 --yes");
             w.keep("settings", "namespace show empty");
         },
         alone: |w| assert_eq!(w.server.says("namespace show empty"), w.kept("settings")),

@@ -88,7 +88,7 @@ fn numbers_grow_through_two_fires_and_jump_once_in_each() {
     let old = Site::voter();
     ok(&old, INVOICE);
     let file = backup(&old);
-    old.ok(&["restore", &file]);
+    old.ok(&["restore", &file, "--yes"]);
     let mut before = numbers(&old);
     assert_eq!(before[..3], [2, 1, 1], "the living group does not jump");
     for first in ["strong status", "strong id"] {

@@ -163,7 +163,7 @@ fn the_present_program_restores_its_backup_file_at_a_node_of_the_previous_releas
     server.install(&present());
     server.does("backup saved.json");
     server.does("put notes/0 spoilt");
-    server.does("restore saved.json");
+    server.does("restore saved.json --yes");
     ledger.audit(&server);
 }
 

@@ -301,7 +301,7 @@ fn a_voter_that_is_left_alone_says_what_it_has_and_how_old_that_is() {
         "# missing: the state of the strong group",
     );
     third.ok(&["put", "notes/paper", "spoilt"]);
-    let restored = third.run(&["restore", file]);
+    let restored = third.run(&["restore", file, "--yes"]);
     let said = String::from_utf8(restored.stderr).unwrap();
     assert!(
         restored.status.success() && said.contains("not in this backup"),

@@ -22,7 +22,6 @@ use super::contents::{self, PartSet};
 use super::lock::ArchiveLock;
 use super::objects::Archive;
 use super::plan::ArchivePlan;
-use super::prune::prune;
 use super::records::{ChunkedRecords, RecordsOutline};
 use super::snapshot::{SnapshotScan, count_lost_segments};
 use super::storage::{LOGS, USES};
@@ -278,7 +277,7 @@ impl FollowerShared {
             .and_then(ArchiveWitness::warning);
         ArchiveProgress {
             archive: self.plan.archive.name.clone(),
-            warning: of_witness.or_else(|| self.plan.archive.storage.warning()),
+            warning: of_witness.or_else(|| self.plan.warning()),
             lag_ms: state
                 .saved
                 .and_then(|it| it.elapsed().as_millis().try_into().ok()),
@@ -349,7 +348,7 @@ impl FollowerShared {
             && !is_copy(failure)
             && self.plan.archive.check_owner(node).is_ok()
         {
-            drop(prune(&self.plan.archive, self.plan.keep));
+            drop(self.plan.prune());
         }
     }
 
@@ -517,7 +516,7 @@ impl FollowerShared {
         node: &BackupNode,
         last: &mut Option<LastSnapshot>,
     ) -> Result<(), BackupError> {
-        let ArchivePlan { archive, keep, .. } = &self.plan;
+        let archive = &self.plan.archive;
         let end = self.state.lock().end.clone();
         if end.gaps == 0 {
             return Ok(());
@@ -545,7 +544,7 @@ impl FollowerShared {
             records: &end.records,
             log: end.next,
             start: source::ScanPosition::before(&end.cursor),
-            keep: *keep,
+            keep: self.plan.retention.settle(archive)?,
             observer: &LoggedNotes,
         };
         let (name, report) = scan.write().inspect_err(|it| self.make_room(node, it))?;
@@ -578,7 +577,7 @@ impl FollowerShared {
             segments: report.segments,
             objects_checked: Instant::now(),
         });
-        last.is_pruned = prune(archive, *keep)?;
+        last.is_pruned = self.plan.prune()?;
         if report.missing > 0 {
             // The gap is still open, and would start the next scan at once.
             thread::park_timeout(backoff.min(300 * SECOND));
@@ -588,7 +587,7 @@ impl FollowerShared {
 
     /// Makes the next snapshot due if the archive has lost objects, and repeats a postponed pruning.
     fn check_snapshot(&self, last: &mut LastSnapshot, end: &LogEnd) -> Result<(), BackupError> {
-        let ArchivePlan { archive, keep, .. } = &self.plan;
+        let archive = &self.plan.archive;
         if last.checked.elapsed() < CHECK_EVERY {
             return Ok(());
         }
@@ -610,7 +609,12 @@ impl FollowerShared {
             last.objects_checked = Instant::now();
         }
 
-        last.is_pruned = last.is_pruned || prune(archive, *keep)?;
+        // A warning ends when an operator has set the retention.
+        if self.plan.retention.warning().is_some() {
+            archive.check_owner(&self.node)?;
+            self.plan.retention.settle(archive)?;
+        }
+        last.is_pruned = last.is_pruned || self.plan.prune()?;
         last.checked = Instant::now();
         Ok(())
     }

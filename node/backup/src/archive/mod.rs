@@ -5,7 +5,8 @@
 //! | module | task |
 //! | --- | --- |
 //! | `plan`, `join`, `list` | the entry points for saving, restoring and listing |
-//! | `follow`, `read`, `prune` | the continuous backup, one follower's state, and retention |
+//! | `follow`, `read` | the continuous backup, and one follower's state |
+//! | `retention`, `prune` | how long states stay, and their deletion |
 //! | `snapshot`, `contents`, `records` | saving keys, long files, and all other state |
 //! | `catalog`, `lock` | the names of snapshots and logs; keeping writers and pruning apart |
 //! | `witness` | keeping clones and old snapshots of a node out |
@@ -24,6 +25,7 @@ mod plan;
 mod prune;
 mod read;
 mod records;
+mod retention;
 mod s3;
 mod snapshot;
 mod storage;
@@ -34,4 +36,5 @@ pub(crate) use self::join::ArchivedBackup;
 pub use self::list::{SavedSpan, list_archive};
 pub(crate) use self::objects::is_archive;
 pub use self::plan::{ArchivePlan, ArchiveRun};
+pub use self::retention::ShorterRetention;
 pub use self::s3::variables::BucketVariables;

@@ -12,6 +12,7 @@ use super::follow::ArchiveFollower;
 use super::objects::Archive;
 use super::prune::prune;
 use super::records::ChunkedRecords;
+use super::retention::{self, ShorterRetention, WriterRetention};
 use super::snapshot::SnapshotScan;
 use super::witness::{ArchiveWitness, FollowerSign};
 use crate::age_file::Recipients;
@@ -20,10 +21,10 @@ use crate::observer::BackupObserver;
 use crate::source::note_saved;
 use crate::transport::BackupNode;
 
-/// An archive to write to, and its retention.
+/// An archive to write to.
 pub struct ArchivePlan {
     pub(super) archive: Archive,
-    pub(super) keep: Duration,
+    pub(super) retention: WriterRetention,
     pub(super) sign: Option<FollowerSign>,
     folder: PathBuf,
 }
@@ -40,16 +41,17 @@ pub struct ArchiveRun {
     pub lacks: Vec<String>,
     /// Whether unreachable members may have newer values.
     pub stale: bool,
+    /// The reason why the archive keeps more states than [`ArchivePlan::keep`] asks for.
+    pub retention_warning: Option<String>,
 }
 
-const KEEP: Duration = Duration::from_hours(30 * 24);
-
 impl ArchivePlan {
-    /// Plans plain backups of the node in `folder` to a directory, or to `s3://bucket/path`.
+    /// Plans backups of the node in `folder` to a directory, or to `s3://bucket/path`. An encrypted
+    /// node also needs [`ArchivePlan::encrypt_to`].
     pub fn new(folder: &Path, to: &str) -> Result<Self, BackupError> {
         Ok(Self {
             archive: Archive::new(to, Some(folder))?,
-            keep: KEEP,
+            retention: WriterRetention::default(),
             sign: None,
             folder: folder.to_owned(),
         })
@@ -75,25 +77,54 @@ impl ArchivePlan {
                 "`backup_to` needs an absolute path, or s3://bucket/path",
             ));
         }
-        let keep = settings
-            .backup_keep
-            .map_or(Some(KEEP), |text| humantime::parse_duration(&text).ok());
-        let keep = keep.ok_or_else(|| wrong("`backup_keep` is not a time; write it like 30d"))?;
-        let recipients =
-            Recipients::new(settings.backup_encrypt_to).map_err(|it| wrong(&it.message))?;
-        if recipients.is_empty() && meshwork_node::encryption::is_encrypted(folder) {
-            tracing::warn!(
-                "unlike the data folder, the archive is not encrypted: see `backup_encrypt_to`"
-            );
-        }
+        let keep = settings.backup_keep.as_deref();
+        let keep = keep.map(humantime::parse_duration).transpose();
+        let keep =
+            keep.map_err(|_error| wrong("`backup_keep` is not a time; write it like 30d"))?;
+
+        let recipients = if settings.backup_plain && settings.backup_encrypt_to.is_empty() {
+            Recipients::plain()
+        } else {
+            Recipients::new(settings.backup_encrypt_to).map_err(|it| wrong(&it.message))?
+        };
+        recipients.check(folder).map_err(|it| {
+            let next = "set `backup_encrypt_to`, or `backup_plain = true`";
+            wrong(&format!("{it}: {next}"))
+        })?;
+
         let plan = Self::new(folder, &to).map_err(|it| wrong(&it.message))?;
-        plan.keep(keep).encrypt_to(recipients).signed().map(Some)
+        let plan = keep.into_iter().fold(plan, Self::keep);
+        plan.encrypt_to(recipients).signed().map(Some)
     }
 
-    /// Sets how far a restore can go back, 30 days by default.
+    /// Sets how far a restore can go back at least. A new archive keeps 30 days by default.
+    ///
+    /// The archive stores its retention. A backup lengthens it to this time, but only
+    /// [`ArchivePlan::shorter_retention`] shortens it.
     #[must_use]
-    pub fn keep(self, keep: Duration) -> Self {
-        Self { keep, ..self }
+    pub fn keep(mut self, keep: Duration) -> Self {
+        self.retention.wanted = Some(retention::in_milliseconds(keep));
+        self
+    }
+
+    /// Reads the retention of the archive. Releases before 0.5.0 have stored none, and no state is
+    /// deleted from such an archive.
+    pub fn retention(&self) -> Result<Option<Duration>, BackupError> {
+        retention::stored(&self.archive)
+    }
+
+    /// Plans to shorten the retention to the time of [`ArchivePlan::keep`], if it is longer.
+    pub fn shorter_retention(
+        &self,
+        node: &BackupNode,
+    ) -> Result<Option<ShorterRetention<'_>>, BackupError> {
+        let Some(wanted) = self.retention.wanted else {
+            return Ok(None);
+        };
+        self.check_writer(node)?;
+
+        self.retention.settle(&self.archive)?;
+        ShorterRetention::plan(&self.archive, wanted)
     }
 
     /// Encrypts the archive. Its first backup fixes the recipients.
@@ -110,6 +141,7 @@ impl ArchivePlan {
 
     /// Creates the archive, or checks that it belongs to this mesh and to these recipients.
     pub fn check(&self, node: &BackupNode) -> Result<(), BackupError> {
+        self.archive.recipients.check(&self.folder)?;
         self.archive.create(node)
     }
 
@@ -125,16 +157,15 @@ impl ArchivePlan {
         node: &BackupNode,
         observer: &dyn BackupObserver,
     ) -> Result<ArchiveRun, BackupError> {
-        let (archive, keep) = (&self.archive, self.keep);
-        self.check(node)?;
-        ArchiveWitness::of(node)?.advance(archive, node)?;
+        let archive = &self.archive;
+        self.check_writer(node)?;
         let written = SnapshotScan {
             archive,
             node,
             records: &ChunkedRecords::fetch(node)?,
             log: LogPlace::first_of(node)?,
             start: Default::default(),
-            keep,
+            keep: self.retention.settle(archive)?,
             observer,
         }
         .write();
@@ -143,7 +174,7 @@ impl ArchivePlan {
             .as_ref()
             .err()
             .is_none_or(|it| it.kind == FailureKind::Refused)
-            && let Err(error) = prune(archive, keep)
+            && let Err(error) = self.prune()
         {
             observer.note(&format!("old states were not deleted: {error}"));
         }
@@ -159,12 +190,32 @@ impl ArchivePlan {
             added_bytes: archive.added_bytes.swap(0, Relaxed),
             lacks: report.lacks,
             stale: report.stale,
+            retention_warning: self.retention.warning(),
         })
     }
 
     /// Saves all changes from now on, on threads of its own. Failures are logged and retried.
     pub fn follow(self, node: &BackupNode) -> Result<ArchiveFollower, BackupError> {
+        self.archive.recipients.check(&self.folder)?;
         ArchiveFollower::start(node, self.signed()?)
+    }
+
+    /// Deletes the states beyond the retention. Returns `false` if it has given way to another writer.
+    pub(super) fn prune(&self) -> Result<bool, BackupError> {
+        self.retention.settle(&self.archive)?;
+        prune(&self.archive)
+    }
+
+    /// Returns the reason why the archive keeps more data than expected. It sends no request.
+    pub(super) fn warning(&self) -> Option<String> {
+        let of_retention = self.retention.warning();
+        of_retention.or_else(|| self.archive.storage.warning())
+    }
+
+    /// Also refuses the clone of a node.
+    fn check_writer(&self, node: &BackupNode) -> Result<(), BackupError> {
+        self.check(node)?;
+        ArchiveWitness::of(node)?.advance(&self.archive, node)
     }
 
     fn signed(mut self) -> Result<Self, BackupError> {

@@ -1,4 +1,4 @@
-//! Retention: deletes the objects that no restore to a retained time needs.
+//! Pruning: deletes the objects that no restore to a retained time needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,24 +9,25 @@ use meshwork_base::wall_clock::now_ms;
 use super::catalog::{ArchiveCatalog, LogPlace, PAGE, SnapshotCoverage, SnapshotName};
 use super::lock::ArchiveLock;
 use super::objects::{Archive, if_intact};
+use super::retention;
 use super::snapshot::{SegmentIndex, SnapshotManifest};
 use super::storage::{CONTENTS, INDEXES, LOGS, SEGMENTS, USES};
 use super::witness::prune_questions;
 use crate::error::BackupError;
 use crate::parallel;
 
-/// Prunes the archive. Returns `false` if it has given way to another writer.
+/// Prunes the archive to its stored retention. Returns `false` if it has given way to another writer.
 ///
 /// Objects go before those that they refer to, so an interruption leaves only garbage.
-pub(super) fn prune(archive: &Archive, keep: Duration) -> Result<bool, BackupError> {
+pub(super) fn prune(archive: &Archive) -> Result<bool, BackupError> {
     let Some(lock) = ArchiveLock::for_pruning(archive)? else {
         return Ok(false);
     };
+    let Some(keep) = retention::stored(archive)? else {
+        return Ok(true);
+    };
     let now_ms = now_ms().min(lock.now_ms);
-    let since_ms = now_ms.saturating_sub(keep.as_millis().try_into().unwrap_or(u64::MAX));
-    let oldest = ArchiveCatalog::read(archive, SnapshotName::list(archive)?, since_ms)?;
-    let mut catalog = ArchiveCatalog::read(archive, oldest.snapshots, u64::MAX)?;
-    catalog.logs.extend(oldest.logs);
+    let (catalog, since_ms) = read_catalog(archive, now_ms, keep)?;
     let (kept, first_logs) = retained(&catalog, now_ms, since_ms);
     let is_needed = |log: &LogPlace| {
         first_logs
@@ -90,6 +91,33 @@ pub(super) fn prune(archive: &Archive, keep: Duration) -> Result<bool, BackupErr
     delete(expired)?;
     prune_questions(archive, now_ms)?;
     Ok(true)
+}
+
+/// Returns the snapshots that pruning to this retention would delete, the oldest first.
+pub(super) fn snapshots_beyond(
+    archive: &Archive,
+    keep: Duration,
+) -> Result<Vec<SnapshotName>, BackupError> {
+    let now_ms = now_ms();
+    let (mut catalog, since_ms) = read_catalog(archive, now_ms, keep)?;
+    let (kept, _) = retained(&catalog, now_ms, since_ms);
+
+    catalog.snapshots.retain(|it| !kept.contains(it));
+    Ok(catalog.snapshots)
+}
+
+/// Returns the catalog for both ends of the retained period, and the beginning of that period.
+fn read_catalog(
+    archive: &Archive,
+    now_ms: u64,
+    keep: Duration,
+) -> Result<(ArchiveCatalog, u64), BackupError> {
+    let since_ms = now_ms.saturating_sub(keep.as_millis().try_into().unwrap_or(u64::MAX));
+    let oldest = ArchiveCatalog::read(archive, SnapshotName::list(archive)?, since_ms)?;
+    let mut catalog = ArchiveCatalog::read(archive, oldest.snapshots, u64::MAX)?;
+
+    catalog.logs.extend(oldest.logs);
+    Ok((catalog, since_ms))
 }
 
 /// Returns the snapshots to keep, and the first log segment to keep of each run.

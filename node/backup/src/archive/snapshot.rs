@@ -13,6 +13,7 @@ use super::contents::{self, PartSet};
 use super::lock::ArchiveLock;
 use super::objects::{Archive, if_intact, short_hash};
 use super::records::{ChunkedRecords, RecordsOutline};
+use super::retention;
 use super::storage::{CONTENTS, INDEXES, SEGMENTS};
 use crate::error::BackupError;
 use crate::observer::{BackupObserver, Progress};
@@ -64,7 +65,8 @@ pub(super) struct SnapshotScan<'a> {
     pub(super) records: &'a ChunkedRecords,
     pub(super) log: LogPlace,
     pub(super) start: ScanPosition,
-    pub(super) keep: Duration,
+    /// The retention of the archive, if it is known.
+    pub(super) keep: Option<Duration>,
     pub(super) observer: &'a dyn BackupObserver,
 }
 
@@ -249,7 +251,8 @@ impl<'a> SegmentWriter<'a> {
         mut segments: Vec<SegmentUse>,
     ) -> Result<Self, BackupError> {
         let archive = scan.archive;
-        segments.retain(|it| stored.contains(&it.name) && it.is_worth_reusing(scan.keep));
+        let keep = scan.keep.unwrap_or(retention::DEFAULT);
+        segments.retain(|it| stored.contains(&it.name) && it.is_worth_reusing(keep));
         let indexes = parallel::map(&segments, |it| {
             if_intact(archive.get_plain::<SegmentIndex>(&format!("{INDEXES}/{}", it.name)))
         })?;

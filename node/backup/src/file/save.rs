@@ -29,7 +29,7 @@ pub struct FileBackup {
     pub partial: bool,
     /// Compresses the file.
     pub gzip: bool,
-    /// Encrypts the file.
+    /// Encrypts the file. An encrypted node needs recipients, or [`Recipients::plain`].
     pub recipients: Recipients,
 }
 
@@ -147,8 +147,10 @@ impl FileBackup {
         })
     }
 
-    /// Refuses the selection of a strong namespace.
+    /// Refuses the selection of a strong namespace, and recipients that do not suit the node.
     pub fn check(&self, node: &BackupNode) -> Result<(), BackupError> {
+        self.recipients.check(node.folder())?;
+
         let strong = node.transport.strong_status()?.namespaces;
         match strong
             .iter()

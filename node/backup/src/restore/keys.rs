@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
+use meshwork_base::locked::Locked;
 use meshwork_crdt::internals::with_only;
 use meshwork_crdt::{Hlc, Object, Op};
 use meshwork_node::internals::backup::{BackupRequest, ImportError, ImportedKey, ImportedRecords};
@@ -17,7 +18,7 @@ use super::tally::restore_each;
 use super::turn::HeldTurn;
 use crate::error::{BackupError, FailureKind};
 use crate::observer::BackupObserver;
-use crate::restore::RestoredKeys;
+use crate::restore::{RestoreLosses, RestoredKeys};
 use crate::saved::{RestoreMode, SavedContent};
 use crate::selection::{Selection, is_covered};
 use crate::source::{call, contents_of, from_json, line_of, object_of};
@@ -33,6 +34,8 @@ pub(super) struct KeyRestore<'a> {
     /// The time of the backup. Keys that had expired by then count as deleted.
     saved_ms: u64,
     pub(super) all: RestoredKeys,
+    /// If present, a dry run looks only for the keys that would lose a value.
+    pub(super) losses: Option<RestoreLosses>,
     states: Vec<Item>,
     lines: Vec<SavedKey>,
     /// The size of the next states.
@@ -84,6 +87,7 @@ impl<'a> KeyRestore<'a> {
             is_same_mesh: records.is_same_mesh,
             saved_ms,
             all,
+            losses: None,
             states: Vec::new(),
             lines: Vec::new(),
             bytes: 0,
@@ -219,6 +223,8 @@ impl<'a> KeyRestore<'a> {
                 whole.has_rights |= part.has_rights;
             }
         }
+        // A part that loses nothing says nothing about the others.
+        whole.has_changed &= self.mode != RestoreMode::DryRun;
         self.merged(state, Ok(whole))?;
         self.flush()
     }
@@ -252,13 +258,18 @@ impl<'a> KeyRestore<'a> {
         if had_expired || !imported.shows_value || is_own(key.namespace()) {
             return Ok(());
         }
+        if self.losses.is_some() && imported.has_changed {
+            self.all.note(&key, Ok(true));
+            return Ok(());
+        }
+        let has_changed = imported.has_changed && self.mode != RestoreMode::DryRun;
         let contents: BTreeSet<_> = contents_of(state).into_iter().collect();
         self.contents
             .extend(contents.iter().map(|it| (*it, key.clone())));
         // No member of another mesh can use the saved rights on a bounded counter.
         let needs_rights =
             !self.is_same_mesh && self.mode == RestoreMode::GoBack && imported.has_rights;
-        let kind = match (imported.has_changed, imported.may_differ) {
+        let kind = match (has_changed, imported.may_differ) {
             (true, _) if needs_rights => Rewrite::Always,
             (true, true) => Rewrite::AfterMerge,
             (false, true) => Rewrite::IfDifferent,
@@ -278,6 +289,12 @@ impl<'a> KeyRestore<'a> {
     /// Writes those keys anew that have other values in the mesh.
     fn rewrite(&mut self, page: &[SavedKey]) -> Result<(), BackupError> {
         let (node, mode) = (self.node, self.mode);
+        if let Some(losses) = &mut self.losses {
+            let losses = Locked::new(losses);
+            let compare = |saved: &SavedKey| saved.note_loss(node, &losses);
+            return restore_each(&mut self.all, page, |it| &it.key, compare);
+        }
+
         let writes = mode != RestoreMode::DryRun && page.iter().any(|it| it.kind != Rewrite::Claim);
         let turn = writes
             .then(|| HeldTurn::take(node, self.observer))
@@ -299,20 +316,44 @@ impl<'a> KeyRestore<'a> {
 }
 
 impl SavedKey {
+    /// Returns the present state of the key, and whether a quorum of its replicas is reachable.
+    fn read(&self, node: &BackupNode) -> Result<(Object, bool), BackupError> {
+        let read: Result<(Item, bool), ImportError> =
+            call(node, BackupRequest::ReadState(self.key.clone()))?;
+        let (state, has_quorum) = read?;
+        Ok((object_of(&state)?, has_quorum))
+    }
+
+    /// Lists the key if it has a value now, and not the saved one. Returns whether it has.
+    fn note_loss(
+        &self,
+        node: &BackupNode,
+        losses: &Locked<&mut RestoreLosses>,
+    ) -> Result<bool, BackupError> {
+        let Self { key, line, .. } = self;
+        let (present, _) = self.read(node).inspect_err(|error| {
+            // A key that the mesh refuses cannot be replaced either.
+            if error.kind != FailureKind::Refused {
+                losses.lock().unknown.insert(key.to_string());
+            }
+        })?;
+
+        let is_lost = present.shows_value() && !rewrite::is_same(line, &line_of(key, &present)?);
+        if is_lost {
+            losses.lock().keys.insert(key.to_string());
+        }
+        Ok(is_lost)
+    }
+
     /// Returns whether the key counts as restored.
     fn restore(&self, node: &BackupNode, mode: RestoreMode) -> Result<bool, BackupError> {
         let Self { key, line, kind } = self;
-        let read: Result<(Item, bool), ImportError> =
-            call(node, BackupRequest::ReadState(key.clone()))?;
-        let (state, has_quorum) = read?;
-        let (present, level) = (
-            object_of(&state)?,
-            if has_quorum {
-                Level::Quorum
-            } else {
-                Level::Any
-            },
-        );
+        let (present, has_quorum) = self.read(node)?;
+        let level = if has_quorum {
+            Level::Quorum
+        } else {
+            Level::Any
+        };
         let differs = match mode {
             RestoreMode::Merge => !present.shows_value(),
             RestoreMode::DryRun | RestoreMode::GoBack => {

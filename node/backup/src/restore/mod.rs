@@ -1,6 +1,7 @@
 //! Verifies a backup, and then brings its parts back in their order.
 
 mod keys;
+mod losses;
 mod ops;
 mod revert;
 mod rewrite;
@@ -20,6 +21,7 @@ use meshwork_sync::{Key, SeenRecord};
 use serde_json::Value as Json;
 
 use self::keys::{KeyRestore, entries_in};
+pub use self::losses::RestoreLosses;
 pub use self::tally::{LeftOutKey, RestoredKeys};
 use crate::archive::{ArchivedBackup, is_archive};
 use crate::error::{BackupError, FailureKind, unreadable};
@@ -159,7 +161,8 @@ impl BackupSource {
     /// Restores the selected keys into a running mesh, or everything without a selection.
     ///
     /// Damage is found before any key changes, and an interrupted restore can be repeated. Call
-    /// [`RestoreReport::check`], because single keys may be left out.
+    /// [`RestoreReport::check`], because single keys may be left out. [`BackupSource::losses`] lists
+    /// beforehand the later changes that [`RestoreMode::GoBack`] replaces.
     pub fn restore(
         &self,
         node: &BackupNode,
@@ -343,7 +346,7 @@ impl<'a> Restoring<'a> {
             imported = call(node, BackupRequest::ImportRecords(records.into(), mode))?;
             if has_rights && !imported.is_same_mesh {
                 observer.note(
-"this is another mesh, so tokens, tickets and members are not restored. `meshwork init --restore` continues the same mesh",
+"this is another mesh, so tokens, tickets and members are not restored, nor are leaves, links and the members of projects. `meshwork init --restore` continues the same mesh",
                 );
             }
         }
@@ -412,10 +415,10 @@ impl<'a> Restoring<'a> {
             };
             let restored = strong::restore(self.node, bytes, &plan, &mut self.keys.all);
             restored.map_err(|failure| match failure.hint {
-                None => failure.hint(
+                None if mode != RestoreMode::DryRun => failure.hint(
                     "all ordinary keys are restored. For the strong keys, run the same command again",
                 ),
-                Some(_) => failure,
+                Some(_) | None => failure,
             })?;
         }
         self.claimed_keys()?;

@@ -27,7 +27,8 @@ pub enum RestoreMode {
 /// The state of a key after its import.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportedKey {
-    /// Whether the merge has changed the values.
+    /// Whether the merge has changed the values. In a dry run: whether the key differs, and is
+    /// known to have no value from a later write.
     pub has_changed: bool,
     /// Whether the key has other writes than the saved ones. [`RestoreMode::Merge`] does not check.
     pub may_differ: bool,
@@ -82,7 +83,9 @@ impl Mesh {
     ) -> Result<ImportedKey, RequestError<WriteError>> {
         // A key that cannot be read counts as absent, because a needless merge does no harm.
         let read = || async { self.read_state(key).await.map(|it| it.object) };
-        let before = read().await.unwrap_or_default();
+        let found = read().await;
+        let is_read = found.is_ok();
+        let before = found.unwrap_or_default();
         let mut imported = ImportedKey {
             has_changed: false,
             shows_value: saved.shows_value(),
@@ -91,6 +94,8 @@ impl Mesh {
             may_differ: mode != RestoreMode::Merge && differs(&before, saved),
         };
         if mode == RestoreMode::DryRun {
+            let is_behind = !before.shows_value() || saved.version().is_superset(before.version());
+            imported.has_changed = imported.may_differ && is_read && is_behind;
             return Ok(imported);
         }
         if !before.version().is_superset(saved.version()) {

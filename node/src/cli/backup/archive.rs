@@ -5,13 +5,15 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use clap::Args;
+use humantime::format_duration;
 use indicatif::DecimalBytes;
-use meshwork_backup::{ArchivePlan, BackupNode, list_archive};
+use meshwork_backup::{ArchivePlan, ArchiveRun, BackupNode, FailureKind, list_archive};
 use serde_json::json;
 
 use super::{ShownProgress, tell_lacks, transport};
 use crate::cli::age_keys::RecipientArgs;
 use crate::cli::client::NodeClient;
+use crate::cli::confirm::{self, PlannedLoss};
 use crate::cli::exit::{Exit, Failure, INTERRUPTED};
 use crate::cli::logging::{self, LogForm};
 use crate::cli::signals::Signals;
@@ -25,9 +27,12 @@ pub(crate) struct ArchiveArgs {
     /// Continue to add changes to the archive, every two seconds, until Ctrl-C
     #[arg(long, requires = "to", conflicts_with_all = ["file", "json"])]
     follow: bool,
-    /// How far a restore from the archive can go back, 30d by default; older states are deleted
+    /// Set how far a restore from the archive can go back; a new archive keeps 30d
     #[arg(long, requires = "to", conflicts_with = "file", value_parser = span::parse, value_name = "TIME", allow_hyphen_values = true)]
     keep: Option<Duration>,
+    /// Do not ask before a shorter --keep deletes snapshots
+    #[arg(long, requires = "keep")]
+    yes: bool,
     /// Continue the archive although it has later writes of a clone or snapshot of this node
     #[arg(long, requires = "to", conflicts_with = "file")]
     take_over: bool,
@@ -65,9 +70,8 @@ pub(super) fn save(
         );
     }
     let name = args.to.as_deref().unwrap_or_default();
-    let plan = ArchivePlan::new(folder, name)?.encrypt_to(recipients.load()?);
+    let plan = ArchivePlan::new(folder, name)?.encrypt_to(recipients.load(folder)?);
     let plan = args.keep.into_iter().fold(plan, ArchivePlan::keep);
-    recipients.warn_if_plain(folder);
     let node = transport::connect(folder)?;
     if args.new {
         plan.forget()?;
@@ -77,32 +81,90 @@ pub(super) fn save(
     }
     if args.follow {
         plan.check(&node)?;
+        // An open question must not stop the backups. `meshwork status` shows the longer retention.
+        shorten(&plan, &node, args).unwrap_or_else(|it| output::failure(&it));
         return follow(&node, plan, name);
     }
-    let report = plan.save(&node, &ShownProgress::default())?;
+
+    // The new snapshot comes first, so that it does not depend on the answer to a question.
+    let report = match plan.save(&node, &ShownProgress::default()) {
+        Ok(report) => report,
+        // A full storage needs a shorter retention most.
+        Err(error) if error.kind == FailureKind::Refused => {
+            if let Err(failure) = shorten(&plan, &node, args)
+                && failure.message != error.message
+            {
+                output::failure(&failure);
+            }
+            return Err(error.into());
+        }
+        Err(error) => return Err(error.into()),
+    };
+    tell(folder, &report, args)?;
+    shorten(&plan, &node, args)?;
+
+    if report.lacks.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(Exit::Incomplete, "the backup is incomplete").hint(INCOMPLETE))
+}
+
+const INCOMPLETE: &str = "repeat it when the offline members are back (`meshwork status`). If a majority of the voters is lost for good, run `meshwork strong recover` first";
+
+fn tell(folder: &Path, report: &ArchiveRun, args: &ArchiveArgs) -> Result<(), Failure> {
+    let name = args.to.as_deref().unwrap_or_default();
     let added = report.added_bytes;
     if args.json {
         output::json(
             &json!({"archive": name, "keys": report.keys, "added_bytes": added, "lacks": report.lacks, "stale": report.stale}),
         )?;
     } else {
-        output::line(format_args!(
-            "Saved {} to {}, which added {}.",
-            output::counted(report.keys, "key"),
-            name,
-            DecimalBytes(added)
-        ))?;
+        let keys = output::counted(report.keys, "key");
+        let added = DecimalBytes(added);
+        output::line(format_args!("Saved {keys} to {name}, which added {added}."))?;
     }
+
+    if args.keep.is_none()
+        && let Some(warning) = &report.retention_warning
+    {
+        output::note(format_args!("# {}: {warning}", output::one_line(name)));
+    }
+    let door = NodeClient::open(folder)?;
     if report.stale {
-        key::note_stale(&NodeClient::open(folder)?);
+        key::note_stale(&door);
     }
-    crate::cli::mesh_key::warn_if_missing(&NodeClient::open(folder)?);
+    crate::cli::mesh_key::warn_if_missing(&door);
     tell_lacks("missing", &report.lacks);
-    match report.lacks.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::new(Exit::Incomplete, "the backup is incomplete").hint(
-"repeat it when the offline members are back (`meshwork status`). If a majority of the voters is lost for good, run `meshwork strong recover` first")),
-    }
+    Ok(())
+}
+
+/// Applies a `--keep` that is shorter than the retention of the archive.
+fn shorten(plan: &ArchivePlan, node: &BackupNode, args: &ArchiveArgs) -> Result<(), Failure> {
+    let Some(shorter) = plan.shorter_retention(node)? else {
+        return Ok(());
+    };
+    let from = shorter
+        .from
+        .map(|it| format!(" from {}", format_duration(it)));
+    let change = format!(
+        "{} to {}",
+        from.unwrap_or_default(),
+        format_duration(shorter.to)
+    );
+    let snapshots = output::counted(shorter.lost_ms.len(), "snapshot");
+
+    confirm::accept_loss(args.yes.into(), || {
+        Ok((!shorter.lost_ms.is_empty()).then(|| PlannedLoss {
+            effect: format!("shorten the retention{change}, and delete {snapshots}"),
+            items: shorter.lost_ms.iter().copied().map(output::date).collect(),
+        }))
+    })?;
+
+    shorter.apply()?;
+    output::note(format_args!(
+        "# shortened the retention{change}, which drops {snapshots}"
+    ));
+    Ok(())
 }
 
 fn follow(node: &BackupNode, plan: ArchivePlan, name: &str) -> Result<(), Failure> {
@@ -136,9 +198,13 @@ fn list(folder: &Path, name: &str, args: &ArchiveArgs) -> Result<(), Failure> {
         );
         reach_ms = reach_ms.max(Some(span.until_ms));
     }
+    let keep = ArchivePlan::new(folder, name)?.retention()?;
     if args.json {
-        return output::json(&json!({"archive": name, "spans": spans, "gaps": gaps}));
+        let keep_ms = keep.map(|it| it.as_millis());
+        let listed = json!({"archive": name, "spans": spans, "gaps": gaps, "keep_ms": keep_ms});
+        return output::json(&listed);
     }
+    tell_retention(keep);
     let members = NodeClient::open(folder)
         .map(|it| status::members(&it))
         .unwrap_or_default();
@@ -166,10 +232,7 @@ fn list(folder: &Path, name: &str, args: &ArchiveArgs) -> Result<(), Failure> {
             .iter()
             .find(|it| it.1 == span.from_ms)
             .map(|it| Duration::from_secs((it.1 - it.0).div_ceil(1_000)));
-        let gap = gap.map_or_else(
-            || "-".into(),
-            |it| humantime::format_duration(it).to_string(),
-        );
+        let gap = gap.map_or_else(|| "-".into(), |it| format_duration(it).to_string());
         table.add_row([
             date(span.from_ms),
             date(span.until_ms),
@@ -194,4 +257,11 @@ fn list(folder: &Path, name: &str, args: &ArchiveArgs) -> Result<(), Failure> {
                 date(*until)
             ))
         })
+}
+
+fn tell_retention(keep: Option<Duration>) {
+    match keep.map(format_duration) {
+        Some(keep) => output::note(format_args!("# the archive keeps its states for {keep}")),
+        None => output::note("# the archive has no stored retention, so it keeps all states"),
+    }
 }

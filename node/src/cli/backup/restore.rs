@@ -4,11 +4,14 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use meshwork_backup::{BackupSource, RestoreMode, RestoreReport, RestoredKeys, SourceOptions};
+use meshwork_backup::{
+    BackupSource, RestoreLosses, RestoreMode, RestoreReport, RestoredKeys, SourceOptions,
+};
 use serde_json::{Value as Json, json};
 
 use super::{ShownProgress, takeover, tell_lacks, transport};
 use crate::cli::age_keys::IdentityArgs;
+use crate::cli::confirm::{self, PlannedLoss};
 use crate::cli::exit::{Exit, Failure};
 use crate::cli::missing::Sought;
 use crate::cli::selection::{self, Selection, SelectionArgs};
@@ -17,8 +20,8 @@ use crate::cli::{input, output};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The backup is verified first, and then merged into the mesh, so that no write counts twice. Keys \
-that still differ are written again, which replaces later changes to them. Keys that are not in \
-the backup stay. An interrupted restore can be repeated.
+that still differ are written again. If this would replace later values or settings, the command \
+lists them and asks first. Keys that are not in the backup stay. An interrupted restore can be repeated.
 
 After the loss of all servers, use `meshwork init --restore` instead.
 
@@ -32,7 +35,7 @@ Examples:
   meshwork restore home.json.gz --drill                test that the backup can be restored
   meshwork restore home.gz.age --identity key.txt      an encrypted backup
   meshwork restore --from /mnt/nas/home --at 2h notes/  from an archive, as it was two hours ago
-  ssh nas 'cat home.json' | meshwork restore -")]
+  ssh nas 'cat home.json' | meshwork restore - --yes")]
 pub(crate) struct RestoreKeysArgs {
     /// The backup; `-` reads standard input
     #[arg(required_unless_present = "from")]
@@ -50,6 +53,9 @@ pub(crate) struct RestoreKeysArgs {
     /// List the keys that would be written, and change nothing
     #[arg(long)]
     dry_run: bool,
+    /// Replace later values and settings without asking for confirmation
+    #[arg(long, short)]
+    yes: bool,
     /// Test the backup: restore all of it into a temporary folder (in TMPDIR), without any node
     #[arg(long, conflicts_with_all = ["dry_run", "merge", "keys", "prefix"])]
     drill: bool,
@@ -135,17 +141,65 @@ pub(crate) fn restore(folder: &Path, args: &RestoreKeysArgs) -> Result<(), Failu
             .iter()
             .try_for_each(|it| it.check(&output::one_line(backup.name())))?;
     }
-    let report = backup.restore(
-        &transport::connect(folder)?,
-        &only,
-        mode,
-        &ShownProgress::default(),
-    )?;
+
+    let (node, progress) = (transport::connect(folder)?, ShownProgress::default());
+    if mode == RestoreMode::GoBack {
+        let plan = || Ok(planned_loss(backup.losses(&node, &only, &progress)?));
+        confirm::accept_loss(args.yes.into(), plan).map_err(offer_merge)?;
+    }
+
+    let report = backup.restore(&node, &only, mode, &progress)?;
     match args.json {
         true => output::json(&json(&report))?,
         false => tell(&report)?,
     }
     Ok(report.check()?)
+}
+
+fn planned_loss(losses: RestoreLosses) -> Option<PlannedLoss> {
+    if losses.is_empty() {
+        return None;
+    }
+
+    let count = |number, noun| output::counted(number, noun);
+    let mut parts = Vec::new();
+    if !losses.keys.is_empty() {
+        parts.push(format!(
+            "the later values of {}",
+            count(losses.keys.len(), "key")
+        ));
+    }
+    if !losses.settings.is_empty() {
+        parts.push(count(losses.settings.len(), "later setting"));
+    }
+    if !losses.unknown.is_empty() {
+        parts.push(format!(
+            "{} that cannot be read now",
+            count(losses.unknown.len(), "part")
+        ));
+    }
+
+    let settings = losses
+        .settings
+        .iter()
+        .map(|it| format!("the settings of {it}"));
+    let unknown = losses
+        .unknown
+        .iter()
+        .map(|it| format!("{it} (not compared)"));
+    Some(PlannedLoss {
+        effect: format!("replace {}", parts.join(", and ")),
+        items: settings.chain(losses.keys).chain(unknown).collect(),
+    })
+}
+
+/// Adds the harmless alternative to the advice for a script.
+fn offer_merge(failure: Failure) -> Failure {
+    if failure.exit == Exit::Usage {
+        failure.hint("to confirm, add --yes. To add only the lost writes, add --merge")
+    } else {
+        failure
+    }
 }
 
 pub(crate) fn json(report: &RestoreReport) -> Json {

@@ -21,8 +21,9 @@ use crate::cli::{key, mesh_key, output};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The mesh stays in use during the backup. It holds all keys, the contents of files, the strong \
-group, settings, views, tokens, tickets and members, but not the mesh key. A file has one line of \
-JSON per key. It is encrypted only with --encrypt-to; only its owner may read it.
+group, settings, schemas, quotas, tokens, tickets and members, but not the mesh key. A file has one \
+line of JSON per key, and only its owner may read it. It is encrypted only with --encrypt-to, and an \
+encrypted node needs either that option or --plain.
 
 If a part cannot be read, such as the strong group without a majority of the voters, the output \
 lists it, and the exit code is 9.
@@ -78,9 +79,11 @@ pub(crate) fn save(folder: &Path, args: &BackupKeysArgs) -> Result<(), Failure> 
         transport::connect(folder)?,
         FileBackup::default(),
     );
-    args.recipients.warn_if_plain(folder);
-    (backup.only, backup.partial, backup.recipients) =
-        (args.only.clone(), args.partial, args.recipients.load()?);
+    (backup.only, backup.partial, backup.recipients) = (
+        args.only.clone(),
+        args.partial,
+        args.recipients.load(folder)?,
+    );
     backup.check(&node)?;
     args.only
         .iter()

@@ -20,7 +20,10 @@ pub struct BackupSettings {
     /// Public keys of `age`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backup_encrypt_to: Vec<String>,
-    /// The retention, such as `30d`.
+    /// Allows an encrypted node to write a plain archive.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub backup_plain: bool,
+    /// The least retention, such as `30d`.
     pub backup_keep: Option<String>,
 }
 
@@ -41,7 +44,7 @@ impl BackupSettings {
         }
         if settings.backup_to.is_none() {
             return Err(Error::custom(
-                "`backup_encrypt_to` and `backup_keep` need `backup_to`",
+                "`backup_encrypt_to`, `backup_plain` and `backup_keep` need `backup_to`",
             ));
         }
         let mut rest = text.to_owned();
@@ -65,4 +68,9 @@ impl BackupSettings {
     }
 }
 
-const NAMES: [&str; 3] = ["backup_to", "backup_encrypt_to", "backup_keep"];
+const NAMES: [&str; 4] = [
+    "backup_to",
+    "backup_encrypt_to",
+    "backup_plain",
+    "backup_keep",
+];
