@@ -72,10 +72,8 @@ async fn a_guest_does_what_its_ticket_said_and_nothing_else_until_it_may() {
     );
     let status = host.status().await.unwrap();
     let seen = status.find("guest").unwrap();
-    assert_eq!(
-        (seen.partitions, seen.may.as_deref()),
-        (0, Some(&["write notes/".to_owned()][..]))
-    );
+    let may = ["write notes/".to_owned(), Grant::PARTIAL_LIST.to_string()];
+    assert_eq!((seen.partitions, seen.may.as_deref()), (0, Some(&may[..])));
 
     host.limit_member(guest.id(), None).await.unwrap();
     until("it may do everything", || async {

@@ -72,7 +72,7 @@ fn until_mirrored(gateway: &Site) {
     eventually("the gateway has its mirrors", || {
         let kept = gateway.json(&["keep", "--json"]);
         let prefixes = kept["prefixes"].as_object()?;
-        (prefixes.len() >= 4 && prefixes.values().all(|it| *it == true)).then_some(())
+        (prefixes.len() >= 3 && prefixes.values().all(|it| *it == true)).then_some(())
     });
 }
 

@@ -653,7 +653,8 @@ impl World {
         server.until_led();
         // As behind a router, no node answers at the address that these members advertise.
         let partial = "invite --write kiosk/ --member-list partial";
-        let [laptop, phone, kiosk] = ["invite", "invite --write phone/", partial].map(|invite| {
+        let whole = "invite --write phone/ --member-list whole";
+        let [laptop, phone, kiosk] = ["invite", whole, partial].map(|invite| {
             Site::with(&[
                 "join",
                 &server.says(invite),

@@ -164,6 +164,7 @@ fn a_limited_member_claims_within_its_grants() {
         world
             .mesh(0)
             .unwrap()
+            .with_whole_member_lists()
             .limit_member(world.mesh(1).unwrap().id(), Some(grants))
             .await
             .unwrap();

@@ -180,7 +180,10 @@ fn a_forged_tombstone_of_a_limited_member_hides_no_write_of_a_leaf() {
             right: Right::Write,
             within: "b/".parse().ok(),
         }];
-        mesh.limit_member(guest.id(), Some(grants)).await.unwrap();
+        mesh.with_whole_member_lists()
+            .limit_member(guest.id(), Some(grants))
+            .await
+            .unwrap();
         world.sleep(secs(300)).await;
 
         let ([forged], [later]) = (keys("b/"), keys("a/"));
