@@ -245,15 +245,17 @@ fn opens_with_all_records(archive: &str) -> Released {
 
 fn shows_files_and_views(a: &Site, root: &tempfile::TempDir) {
     let saved = |name: &str| fs::read(root.path().join(name)).unwrap();
+
+    // In the data of 0.4.0, the letter was moved.
+    let mut places = ["album/letter.txt", "album/2026/letter.txt"].into_iter();
+    let letter = places.find(|it| root.path().join(it).exists()).unwrap();
+
     for (command, expected) in [
         (
             &["files", "get", "photos/film.bin", "-o", "-"][..],
             "film.bin",
         ),
-        (
-            &["files", "get", "album/letter.txt", "-o", "-"],
-            "album/letter.txt",
-        ),
+        (&["files", "get", letter, "-o", "-"], letter),
         (
             &["query", "todo", "SELECT name, due FROM todo ORDER BY due"],
             "query.txt",
@@ -289,7 +291,7 @@ fn opens_with_deltas_and_tickets(archive: &str) -> Released {
 }
 
 /// Opens a folder that also has a schema, a quota, a second mesh key and a history log.
-fn opens_with_rules_and_history(archive: &str) {
+fn opens_with_rules_and_history(archive: &str) -> Released {
     let released = opens_with_deltas_and_tickets(archive);
     let a = &released.a;
     has_rules_and_second_key(a, &released);
@@ -299,14 +301,53 @@ fn opens_with_rules_and_history(archive: &str) {
     assert_eq!(a.ok(&["get", "notes/n49"]), "value 49");
     a.ok(&["undelete", "past/x"]);
     assert_eq!(a.ok(&["get", "past/x"]), "first");
+    released
+}
+
+/// Opens a folder that also has versions of a file, a consumer, and a ticket for a partial list.
+fn opens_with_versions_and_consumer(archive: &str) {
+    let released = opens_with_rules_and_history(archive);
+    let a = &released.a;
+    has_consumer_and_newer_rules(a);
+    a.shows(&["invite", "--list"], "shops/3/");
+
+    let saved = fs::read_to_string(released.root.path().join("versions.txt")).unwrap();
+    let history = a.ok(&["history", "album/draft.txt", "--json"]);
+    let versions = |text: &str| {
+        let lines = text.lines().map(serde_json::from_str::<serde_json::Value>);
+        Vec::from_iter(lines.map(|it| it.unwrap()["values"].take()))
+    };
+    assert_eq!(versions(&saved).len(), 2);
+    assert_eq!(versions(&history), versions(&saved));
+}
+
+fn has_consumer_and_newer_rules(site: &Site) {
+    let unread = site.ok(&[
+        "log",
+        "consume",
+        "orders/",
+        "--as",
+        "collectors/billing",
+        "--peek",
+    ]);
+    assert_eq!(unread.lines().count(), 1, "{unread}");
+    assert!(unread.contains("unread"), "{unread}");
+
+    site.refuses(
+        &["update", "trees/oak", r#"{"parts":[{"parts":1}]}"#],
+        6,
+        "parts",
+    );
+    site.shows(&["quota", "list"], "teams/");
 }
 
 fn has_rules_and_second_key(site: &Site, released: &Released) {
     site.refuses(&["update", "shop/tea", r#"{"price":-1}"#], 6, "minimum");
     site.ok(&["update", "shop/tea", r#"{"price":4}"#, "--level", "local"]);
 
-    let quota = &site.json(&["quota", "list", "--json"])["quotas"][0];
-    assert_eq!(quota["prefix"], "users/{sub}/");
+    let listed = site.json(&["quota", "list", "--json"]);
+    let mut quotas = listed["quotas"].as_array().unwrap().iter();
+    let quota = quotas.find(|it| it["prefix"] == "users/{sub}/").unwrap();
     assert_eq!(quota["bytes"], 1 << 30);
     site.until_shown(&["usage"], "users/ann/");
 
@@ -351,6 +392,27 @@ fn restores_whole(released: &Released, backup: &str, mesh_key: &Path) -> Site {
     site.shows(&["saga", "show", "order/7"], "Ship it?");
     accepts_readings(&site, &released.root);
     site
+}
+
+#[test]
+#[ignore = "long"]
+fn a_folder_of_0_4_0_opens_whole() {
+    opens_with_versions_and_consumer("0.4.0-fjall.tar.gz");
+    #[cfg(feature = "sled")]
+    opens_with_versions_and_consumer("0.4.0-sled.tar.gz");
+}
+
+#[test]
+#[ignore = "long"]
+fn the_archive_and_the_backup_of_0_4_0_restore_the_mesh() {
+    let released = unpack("0.4.0-fjall.tar.gz");
+    let key = released.root.path().join("second.key");
+
+    for backup in ["archive", "backup.json.gz"] {
+        let site = restores_whole(&released, backup, &key);
+        has_rules_and_second_key(&site, &released);
+        has_consumer_and_newer_rules(&site);
+    }
 }
 
 #[test]

@@ -15,12 +15,17 @@ use crate::javascript::has_node;
 use crate::released::{any_ports, extract, site_of, stayed_here};
 use crate::site::{PATIENCE, Site, eventually, run_script};
 
-const ARCHIVE: &str = "0.3.0-devices.tar.gz";
+const ARCHIVES: [&str; 2] = ["0.3.0-devices.tar.gz", WITH_UPLOADS];
+const WITH_UPLOADS: &str = "0.4.0-devices.tar.gz";
 const AIR: &str = "readings/till/air";
 
 #[test]
-fn the_bundled_readings_of_0_3_0_keep_their_ids_and_their_tombstone() {
-    let root = extract(ARCHIVE);
+fn bundled_readings_keep_their_ids_and_their_tombstone() {
+    ARCHIVES.into_iter().for_each(keeps_bundled_readings);
+}
+
+fn keeps_bundled_readings(archive: &str) {
+    let root = extract(archive);
     let mut hub = member(&root, "hub");
     hub.up();
 
@@ -39,8 +44,13 @@ fn the_bundled_readings_of_0_3_0_keep_their_ids_and_their_tombstone() {
 }
 
 #[test]
-fn a_leaf_of_0_3_0_delivers_its_waiting_readings_and_changes() {
-    let root = extract(ARCHIVE);
+fn a_leaf_delivers_its_waiting_readings_changes_and_uploads() {
+    ARCHIVES.into_iter().for_each(delivers_from_leaf);
+}
+
+fn delivers_from_leaf(archive: &str) {
+    let root = extract(archive);
+    let uploads = if archive == WITH_UPLOADS { 2 } else { 0 };
     let open = |address: &str| {
         let options = Leaf::options().device("till").address(address);
         // A process that another test starts may hold the lock of the store for a moment.
@@ -52,6 +62,7 @@ fn a_leaf_of_0_3_0_delivers_its_waiting_readings_and_changes() {
     let leaf = open("no address");
     assert_eq!(leaf.status().damaged, None);
     assert_eq!(leaf.status().readings_waiting, 51);
+    assert_eq!(leaf.status().uploads_waiting, uploads);
     assert_eq!(leaf.get("config/rate").unwrap(), Some(5));
     assert_eq!(leaf.counter("state/till/sold").get().unwrap(), 13);
     drop(leaf);
@@ -76,10 +87,15 @@ fn a_leaf_of_0_3_0_delivers_its_waiting_readings_and_changes() {
     assert_eq!(does(&hub, "get state/till/sold"), "13");
     assert_eq!(does(&hub, "get state/till/paid"), "7");
     assert_eq!(does(&hub, "get state/till/open"), "false");
+
+    if uploads > 0 {
+        until_file(&hub, "state/till/receipt", "receipt");
+        until_file(&hub, "state/till/scan", &"scan".repeat(30_000));
+    }
 }
 
 #[test]
-fn a_javascript_replica_of_0_3_0_delivers_its_unsent_changes() {
+fn a_javascript_replica_delivers_its_unsent_changes() {
     delivers_unsent_changes("replica");
 }
 
@@ -87,7 +103,7 @@ fn a_javascript_replica_of_0_3_0_delivers_its_unsent_changes() {
 mod browsers {
     #[test]
     #[ignore = "long"]
-    fn a_browser_of_0_3_0_delivers_its_unsent_changes() {
+    fn a_browser_delivers_its_unsent_changes() {
         if std::env::var_os("MESHWORK_BROWSER_MODULES").is_none() {
             println!("SKIPPED: MESHWORK_BROWSER_MODULES is not set");
             return;
@@ -99,8 +115,12 @@ mod browsers {
 
 #[test]
 #[ignore = "long"]
-fn a_synced_folder_of_0_3_0_lends_its_files_and_continues() {
-    let root = extract(ARCHIVE);
+fn a_synced_folder_lends_its_files_and_continues() {
+    ARCHIVES.into_iter().for_each(continues_synced_folder);
+}
+
+fn continues_synced_folder(archive: &str) {
+    let root = extract(archive);
     let album = root.path().join("album");
 
     // This edit has to replace the version that the old records name, without a conflict.
@@ -130,13 +150,19 @@ fn a_synced_folder_of_0_3_0_lends_its_files_and_continues() {
     );
 }
 
-/// Opens a store of the JavaScript client. The name of the store is also its namespace.
 fn delivers_unsent_changes(store: &str) {
     if !has_node() {
         return;
     }
 
-    let root = extract(ARCHIVE);
+    for archive in ARCHIVES {
+        delivers_from_replica(archive, store);
+    }
+}
+
+/// Opens a store of the JavaScript client. The name of the store is also its namespace.
+fn delivers_from_replica(archive: &str, store: &str) {
+    let root = extract(archive);
     let mut hub = member(&root, "hub");
     hub.up_with(&["--apps", "127.0.0.1:0", "--origin", "*"]);
     let _laptop = complete_majority(&root, &hub);

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{env, fs, panic, thread};
 
-use meshwork_leaf::{Leaf, LeafError, UploadRefusal};
+use meshwork_leaf::Leaf;
 
 use self::ledger::Ledger;
 use self::machine::Machine;
@@ -57,60 +57,6 @@ fn an_upgrade_a_downgrade_and_their_archive_keep_each_write_once() {
             ledger.audit(&restored);
         }
     }
-}
-
-#[test]
-#[ignore = "long"]
-fn the_upload_of_a_leaf_waits_for_the_upgrade_of_its_member() {
-    let Some(earlier) = earlier() else { return };
-    let server = Machine::new(&earlier);
-    server.set_up("init --mesh home --name server --server");
-    server.start();
-
-    let ticket = server.does("invite --leaf --write photos/");
-    let leaf = Leaf::open_or_join(server.path("leaf"), ticket.trim()).unwrap();
-    leaf.upload_bytes("photos/a", b"photo").unwrap();
-    assert!(matches!(
-        leaf.sync(PATIENCE),
-        Err(LeafError::RefusedUpload(_, UploadRefusal::OldMember))
-    ));
-
-    server.stop();
-    server.install(&present());
-    server.start();
-    within(PATIENCE, "the file arrives", || leaf.sync(PATIENCE).ok());
-    assert_eq!(server.does("files get photos/a -o -"), "photo");
-}
-
-#[test]
-#[ignore = "long"]
-fn cold_storage_waits_for_the_upgrade_of_all_members() {
-    let Some(earlier) = earlier() else { return };
-    let server = Machine::new(&earlier);
-    server.set_up("init --mesh home --name cloud --server");
-    server.start();
-
-    let nas = Machine::new(&present());
-    nas.set_up(&format!("join {} --name nas --cold", server.does("invite")));
-    nas.start();
-    let until_shown = |line, words| {
-        within(PATIENCE, words, || {
-            nas.tries(line).ok().filter(|it| it.contains(words))
-        })
-    };
-    until_shown("status", "upgrade cloud");
-
-    let photo = "pixel".repeat(100_000);
-    fs::write(server.path("photo"), &photo).unwrap();
-    server.does("files put photos/a photo");
-    assert!(nas.does("files get photos/a -o -") == photo);
-    assert!(!nas.does("where photos/a").contains("(cold)"));
-
-    server.stop();
-    server.install(&present());
-    server.start();
-    until_shown("where photos/a", "nas (cold)");
-    assert!(!nas.does("status").contains("upgrade cloud"));
 }
 
 #[test]

@@ -6,7 +6,7 @@
 # `playwright-core` in the folder MESHWORK_BROWSER_MODULES.
 #
 #   hub           a server with bundled readings
-#   till          a leaf with waiting readings and changes
+#   till          a leaf with waiting readings and changes, and from 0.4.0 on with waiting uploads
 #   browser.json  the IndexedDB of a browser with unsent changes
 #   replica       the same replica in a folder of Node.js
 #   laptop        a member that syncs `album`, and has the long files only there

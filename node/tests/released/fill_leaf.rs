@@ -27,6 +27,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     leaf.log("readings/till/door").append(1)?;
     leaf.counter("state/till/sold").add(3)?;
+    leaf.upload_bytes("state/till/receipt", b"receipt")?;
+    leaf.upload_bytes("state/till/scan", "scan".repeat(30_000).as_bytes())?;
     leaf.transaction(|scope| {
         scope.put("state/till/paid", 7)?;
         scope.put("state/till/open", false)
