@@ -8,10 +8,11 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_dht::{Partition, Partitions};
-use meshwork_membership::{Member, NodeId, State, Time};
+use meshwork_membership::{NodeId, State, Time};
 use meshwork_sync::{Level, ReadStore, Space, Store, readable_records};
 
 use super::node::Node;
+use super::sole_servers;
 
 /// The partitions that only dead members hold.
 #[derive(Debug, Default)]
@@ -19,8 +20,7 @@ pub(super) struct LastCopies {
     /// The replicas of these partitions at the time when the last of them went down. The present
     /// replicas may be other members, which wait for the data.
     pub(super) holders: BTreeMap<NodeId, Partitions>,
-    /// Members that were the only server, and have not run beside another one since. Such a server
-    /// acknowledges writes that no other member has.
+    /// The [members that were the only server](sole_servers), and may have writes that no other has.
     pub(super) sole_servers: BTreeSet<NodeId>,
     /// When this node last decided about expiring members.
     reviewed_at: Option<Time>,
@@ -33,13 +33,9 @@ impl LastCopies {
             let id = key.strip_prefix(RECORD)?.try_into().ok()?;
             Some((NodeId::from_bytes(id), Partitions::from_bits(bits)))
         });
-        let records = readable_records(store, Space::Meta, SOLE_SERVER)?;
-        let ids = records
-            .iter()
-            .filter_map(|(key, _)| key.strip_prefix(SOLE_SERVER)?.try_into().ok());
         Ok(Self {
             holders: holders.collect(),
-            sole_servers: ids.map(NodeId::from_bytes).collect(),
+            sole_servers: sole_servers::restore(store)?,
             reviewed_at: None,
         })
     }
@@ -98,57 +94,6 @@ impl Node {
         self.membership.set_pinned(needed.copied().collect());
     }
 
-    /// Records the only server of the present placement and the members that report having been one,
-    /// and drops servers that are no longer members.
-    fn follow_sole_servers(&mut self) {
-        let servers = self.placement().servers();
-        let sole = servers
-            .first()
-            .copied()
-            .filter(|_| servers.len() == 1 && self.membership.has_list());
-        let down = self.members().filter(|it| it.state == State::Down);
-        let reported = down.filter(|it| it.meta.field(SOLE_FIELD).is_some());
-        let found: Vec<NodeId> = reported.map(|it| it.id).chain(sole).collect();
-        for id in found {
-            if self.last_copies.sole_servers.insert(id) {
-                let key = [SOLE_SERVER, id.as_bytes()].concat();
-                self.replication
-                    .put_record(Space::Meta, key, Some(Vec::new()));
-            }
-        }
-        self.drop_sole_servers(|node, id| !node.present_members().any(|it| it.id == id));
-    }
-
-    /// Publishes whether this node is a sole server, for members that join after its death.
-    pub(super) fn publish_sole_server(&mut self, now: Time) {
-        let is_sole = self.last_copies.sole_servers.contains(&self.me);
-        if is_sole != self.meta().field(SOLE_FIELD).is_some() {
-            self.publish_field(now, SOLE_FIELD, if is_sole { "1" } else { "" });
-        }
-    }
-
-    fn drop_sole_servers(&mut self, is_dropped: impl Fn(&Self, NodeId) -> bool) {
-        for id in self.last_copies.sole_servers.clone() {
-            if is_dropped(self, id) {
-                self.last_copies.sole_servers.remove(&id);
-                let key = [SOLE_SERVER, id.as_bytes()].concat();
-                self.replication.put_record(Space::Meta, key, None);
-            }
-        }
-    }
-
-    /// Whether a member is alive beside another server that has had the time to sync with it.
-    fn has_second_server(&self, now: Time, id: NodeId) -> bool {
-        let is_settled =
-            |it: &Member| it.state == State::Alive && it.since + SERVERS_SYNC_WITHIN <= now;
-        let servers = self.placement().servers();
-        let mut others = self
-            .all_members()
-            .filter(|it| it.id != id && servers.contains(&it.id));
-        self.all_members().any(|it| it.id == id && is_settled(it))
-            && (servers.is_empty() || others.any(is_settled))
-    }
-
     /// Renews the dead members that are about to expire and are still needed.
     pub(super) fn review_expiry(&mut self, now: Time) {
         let notice = self.membership.expiry_notice();
@@ -164,9 +109,6 @@ impl Node {
         self.last_copies.reviewed_at = Some(now);
         // After a start or a sleep, the member list is outdated.
         let has_slept = pause.is_none_or(|pause| pause > notice.max(SLEEP_MIN));
-        if !has_slept {
-            self.drop_sole_servers(|node, id| node.has_second_server(now, id));
-        }
         let expiring: Vec<(NodeId, Time)> = self.membership.expiring(now).collect();
         for (id, _) in expiring {
             if has_slept {
@@ -217,12 +159,6 @@ fn union<'a>(sets: impl Iterator<Item = &'a Partitions>) -> Partitions {
 
 /// The prefix of the records, which the id of a holder follows.
 const RECORD: &[u8] = b"sole-copies/";
-/// The same for a sole server.
-const SOLE_SERVER: &[u8] = b"sole-server/";
-/// The field in the metadata of a sole server.
-const SOLE_FIELD: &str = "sole";
-/// Several rounds of anti-entropy.
-const SERVERS_SYNC_WITHIN: Duration = Duration::from_secs(5 * 60);
 /// How often an expiring member is examined.
 const REVIEWS: u32 = 60;
 /// A node that is awake handles a timeout more often than this, even on battery.

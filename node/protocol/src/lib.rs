@@ -35,6 +35,7 @@ mod requests;
 mod room;
 mod servers;
 mod sites;
+mod sole_servers;
 mod stall;
 mod status;
 mod steady;

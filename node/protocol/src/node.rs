@@ -459,7 +459,7 @@ impl Node {
         self.follow_mirrors(now);
         self.look_for_stall(now);
         self.say_disk(now);
-        self.publish_sole_server(now);
+        self.review_sole_servers(now);
         self.publish_voter_fields(now);
         self.refuse_late(now);
         self.collect_departed(now);

@@ -251,6 +251,26 @@ fn the_only_server_stays_a_member_unless_it_has_run_beside_its_successor() {
 }
 
 #[test]
+fn a_founder_is_not_the_only_server_once_the_others_have_its_data() {
+    run(1, 1, |world| async move {
+        let founder = world.mesh(0).unwrap().id().to_string();
+        write(Level::Any, &world, 0, "early").await;
+        add(&world, MemberRole::Server).await;
+        add(&world, MemberRole::Server).await;
+        world.sleep(secs(10)).await;
+
+        switch_off(&world, 0..1).await;
+        for machine in [1, 2] {
+            assert!(!seen_by(&world, machine).await.members[&founder].was_sole_server);
+            assert_eq!(
+                read(Level::Quorum, &world, machine, "early").await,
+                (KEYS, 0)
+            );
+        }
+    });
+}
+
+#[test]
 fn an_empty_new_server_does_not_count_as_a_copy() {
     run(1, 1, |world| async move {
         let old = world.mesh(0).unwrap().id().to_string();
