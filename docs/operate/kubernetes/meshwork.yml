@@ -50,7 +50,7 @@ spec:
   template:
     metadata: { labels: { app: meshwork } }
     spec:
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 60
       securityContext: { runAsNonRoot: true, runAsUser: 7117, runAsGroup: 7117, fsGroup: 7117, fsGroupChangePolicy: OnRootMismatch, seccompProfile: { type: RuntimeDefault } }
       containers:
         - name: node

@@ -1,6 +1,7 @@
 //! The first start of a node by a service or in a container. If the data folder is empty, the node
 //! founds a mesh, or waits for a ticket.
 
+use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::time::Duration;
 
@@ -17,10 +18,11 @@ use super::{output, setup as cli_setup};
 /// The options for a data folder without a node.
 #[derive(Debug, Args)]
 pub(crate) struct FirstStart {
-    /// If the data folder is empty, create a mesh with this name first
+    /// If the data folder is empty, create a mesh with this name first. Without a terminal, wait as
+    /// with --wait, because a service may have lost the folder of an existing mesh
     #[arg(long, value_name = "MESH")]
     found: Option<String>,
-    /// If the data folder is empty, wait until `meshwork join` is run on it, then start
+    /// If the data folder is empty, wait until `meshwork init` or `meshwork join` is run on it, then start
     #[arg(long, conflicts_with = "found")]
     wait: bool,
 }
@@ -45,8 +47,9 @@ impl FirstStart {
         let unlocked = key
             .map(|key| UnlockedFolder::open_or_create(folder, key))
             .transpose()?;
-        if let Some(mesh) = &self.found {
-            // The output of a service goes to a log on the same disk.
+
+        // An empty folder does not show whether a mesh exists already. Only a person knows.
+        if let Some(mesh) = self.found.as_ref().filter(|_| io::stdin().is_terminal()) {
             output::note(match unlocked {
                 Some(_) => {
                     "the data folder is encrypted: `meshwork store encrypt` prints its recovery key"
@@ -56,13 +59,13 @@ impl FirstStart {
             let founded = setup::found(folder, mesh, &SetupOptions::default());
             return founded.map(|_| true).map_err(cli_setup::failure);
         }
-        if !self.wait {
+        if !self.wait && self.found.is_none() {
             // The node then does not start, and reports the reason.
             return Ok(true);
         }
         output::note(format_args!(
-            "waiting for a ticket: run `meshwork invite` on a member, and here `meshwork --dir {} join TICKET`",
-            shell_word(folder)
+            "waiting for a ticket: run `meshwork invite` on a member, and here `meshwork --dir {dir} join TICKET`. If no mesh exists yet, run `meshwork --dir {dir} init --mesh NAME`",
+            dir = shell_word(folder)
         ));
         while is_nobodys(folder) {
             tokio::select! {

@@ -82,6 +82,7 @@ pub(crate) mod query;
 pub(crate) mod queue;
 pub(crate) mod quota;
 pub(crate) mod receipts;
+mod reload;
 mod room;
 pub(crate) mod saga;
 pub(crate) mod saga_run;

@@ -1,5 +1,6 @@
 //! `meshwork up`: runs the node.
 
+use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -16,7 +17,7 @@ use meshwork::internals::protocol::NodeConfig;
 use meshwork::internals::shell_word;
 use meshwork::internals::store::OpenDataDir;
 use meshwork::setup::{LoadMember, Member};
-use meshwork::{Builder, ByteSize, Ended, Mesh, StartMesh};
+use meshwork::{AppsSettings, Builder, ByteSize, Ended, Mesh, Settings, StartMesh};
 use meshwork_backup::{ArchiveFollower, ArchivePlan, BackupError, BackupNode, FailureKind};
 use meshwork_node::internals::backup::{ArchiveProgress, report_archive};
 use tokio::task::spawn_blocking;
@@ -29,6 +30,7 @@ use super::folder_key::FolderKeyArgs;
 use super::log_output::LogOutput;
 use super::logging::LogForm;
 use super::otlp::Collector;
+use super::reload::{self, AppsServer, ReloadRequests};
 use super::signals::Signals;
 use super::{logging, node_runtime, output};
 use meshwork::internals::platform;
@@ -36,7 +38,8 @@ use meshwork::internals::platform;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Ctrl-C or SIGTERM stops the node cleanly; a second Ctrl-C stops it at once. A stop that hangs ends \
-after 45 s. A node that is killed loses no acknowledged write. Options given here override settings.toml, for this run only.
+after 45 s. A node that is killed loses no acknowledged write. Options given here override settings.toml, for this run only. \
+SIGHUP reloads [apps], battery and metered from that file.
 
 An ephemeral node first delivers its writes, for up to 25 s, and exits with code 5 if it cannot.
 
@@ -50,7 +53,7 @@ Examples:
   meshwork up --apps                  adds an API for web pages at port 7119
   meshwork up --apps 0.0.0.0:7119 --tls cert.pem key.pem --origin https://todo.example
   meshwork up --sign-in-with https://accounts.example --audience todo --grant 'write users/{sub}/'
-  meshwork up --found home            for services: creates the mesh at the first start")]
+  meshwork up --wait                  for services: waits for `init` or `join` at the first start")]
 pub(crate) struct UpArgs {
     #[command(flatten)]
     first: FirstStart,
@@ -153,9 +156,10 @@ pub(crate) fn run(folder: &Path, args: &UpArgs) -> Result<(), Failure> {
     limit_query_memory(QUERY_BYTES_MAX.saturating_add(for_views.unwrap_or(0)));
     let runtime = node_runtime::start()?;
     let signals = runtime.block_on(async { Signals::listen() })?;
+    let reloads = runtime.block_on(async { ReloadRequests::listen() })?;
     bound_the_stop()?;
     runtime.spawn(purge_periodically());
-    let ended = runtime.block_on(start(folder, args, key, signals));
+    let ended = runtime.block_on(start(folder, args, key, signals, &reloads));
     match ended {
         Err(failure) if args.as_service && failure.exit == Exit::Out => {
             output::failure(&failure);
@@ -179,6 +183,7 @@ async fn start(
     args: &UpArgs,
     key: Option<FolderKey>,
     mut signals: Signals,
+    reloads: &ReloadRequests,
 ) -> Result<(), Failure> {
     if !args
         .first
@@ -194,7 +199,7 @@ async fn start(
     // The folder is checked before anything is created, so that a mistyped one stays absent.
     let member = Member::load(folder);
     let member = member.map_err(|error| first_start::failure(folder, &error))?;
-    serve(folder, &member, args, signals).await
+    serve(folder, &member, args, signals, reloads).await
 }
 
 /// Warns about problems that keep the node from doing all of its work.
@@ -237,10 +242,11 @@ async fn serve(
     member: &Member,
     args: &UpArgs,
     mut signals: Signals,
+    reloads: &ReloadRequests,
 ) -> Result<(), Failure> {
     let listen = args.listen.unwrap_or(member.settings.listen);
     let http = args.http.unwrap_or(member.settings.http);
-    let apps = wanted_apps(folder, member, args)
+    let apps = wanted_apps(folder, member.settings.apps.clone(), args)
         .map_err(|error| Failure::from_error(Exit::Usage, &error))?;
     let backup = match ArchivePlan::of_settings(folder) {
         Err(clone) if clone.kind == FailureKind::Refused => return Err(clone.into()),
@@ -264,7 +270,7 @@ async fn serve(
         listen: http,
         faults: args.allow_faults,
     };
-    let (door, apps) = match open_doors(&mesh, config, apps).await {
+    let (door, mut apps) = match open_doors(&mesh, config, apps).await {
         Ok(doors) => doors,
         Err(error) => {
             mesh.stop().await;
@@ -272,7 +278,13 @@ async fn serve(
         }
     };
     let follower = start_backup(&mesh, backup).await;
-    introduce(folder, &mesh, member, &door, apps.as_ref())?;
+    introduce(
+        folder,
+        &mesh,
+        member,
+        &door,
+        apps.as_ref().map(|it| &it.http),
+    )?;
     warn(&mesh, member).await;
     let ended = tokio::select! {
         () = signals.next() => {
@@ -280,11 +292,12 @@ async fn serve(
             Ended::Stopped
         }
         ended = mesh.ended() => ended,
+        never = reload_on_request(reloads, folder, member, args, &mesh, &mut apps) => match never {},
     };
     // The API stops first, so that open requests are still answered.
     let stopped = async {
         if let Some(apps) = &apps {
-            apps.stop().await;
+            apps.http.stop().await;
         }
         finish_backup(&mesh, follower).await;
         door.stop().await;
@@ -297,6 +310,44 @@ async fn serve(
     tokio::select! {
         () = signals.next() => Err(Failure::new(Exit::Failed, "stopped at once")),
         is_delivered = stopped => if is_delivered { end(&ended) } else { Err(undelivered(folder)) },
+    }
+}
+
+/// Applies the settings that can change, at each request. A wrong file changes nothing.
+async fn reload_on_request(
+    reloads: &ReloadRequests,
+    folder: &Path,
+    member: &Member,
+    args: &UpArgs,
+    mesh: &Mesh,
+    apps: &mut Option<AppsServer>,
+) -> Infallible {
+    let mut applied = member.settings.apps.clone();
+    let mut reload = async || -> Result<(), Failure> {
+        let settings = Settings::read(folder)?;
+
+        // A new server ends the open streams, so an unchanged one stays.
+        if settings.apps != applied {
+            let config = wanted_apps(folder, settings.apps.clone(), args)?;
+            AppsServer::replace(apps, mesh, config).await?;
+            applied.clone_from(&settings.apps);
+        }
+
+        reload::apply_to_node(mesh, &settings).await;
+        Ok(())
+    };
+
+    loop {
+        reloads.next().await;
+        match reload().await {
+            Ok(()) => LogOutput::note(
+                "reloaded [apps], battery and metered; the other settings need a restart",
+            ),
+            Err(failure) => {
+                let reason = failure.message;
+                tracing::error!(%reason, "the node keeps its former settings: correct settings.toml, and reload again");
+            }
+        }
     }
 }
 
@@ -363,11 +414,11 @@ async fn open_doors(
     mesh: &Mesh,
     config: HttpConfig,
     apps: Option<AppsConfig>,
-) -> Result<(Http, Option<Http>), Failure> {
+) -> Result<(Http, Option<AppsServer>), Failure> {
     let door = Http::start(mesh.clone(), config);
     let door =
         door.map_err(|error| not_started(error, "--http, or with `http` in settings.toml"))?;
-    let apps = apps.map(|config| Http::start_for_apps(mesh, config));
+    let apps = apps.map(|config| AppsServer::start(mesh, config));
     match apps.transpose() {
         Ok(apps) => Ok((door, apps)),
         Err(error) => {
@@ -392,10 +443,9 @@ pub(super) fn not_started(error: StartHttp, option: &str) -> Failure {
 /// The configuration of the API server for applications. The command line overrides the settings.
 fn wanted_apps(
     folder: &Path,
-    member: &Member,
+    settings: Option<AppsSettings>,
     args: &UpArgs,
 ) -> Result<Option<AppsConfig>, InvalidSignIn> {
-    let settings = member.settings.apps.clone();
     let is_wanted = args.apps.is_some() || args.sign_in_with.is_some() || settings.is_some();
     if !is_wanted {
         return Ok(None);

@@ -28,7 +28,8 @@ fn an_existing_folder_is_closed_to_other_users() {
     let (folder, album) = (site.folder(), site.root.path().join("album"));
     fs::create_dir(&folder).unwrap();
     set_mode(&folder, 0o777);
-    site.up_with(&[&["--found", "home"][..], &LOCAL].concat());
+    site.ok(&[&["init", "--mesh", "home"][..], &LOCAL].concat());
+    site.up();
     fs::create_dir(&album).unwrap();
     fs::write(album.join("a"), "secret".repeat(20_000)).unwrap();
     let album = album.to_str().unwrap();

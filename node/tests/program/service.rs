@@ -92,13 +92,24 @@ fn a_service_may_be_started_before_its_folder_holds_a_node() {
     assert!(said.any(|line| line.contains("waiting for a ticket")));
     waits.node = Some(waiting);
     assert!(waits.stop().success(), "it can be stopped meanwhile");
+}
 
-    let mut founds = Site::empty();
-    for mesh in ["home", "other"] {
-        founds.up_with(&[&["--found", mesh][..], &LOCAL].concat());
-        assert_eq!(founds.json(&["status", "--json"])["mesh"], "home");
-        founds.stop();
-    }
+#[test]
+fn a_service_with_an_empty_folder_founds_no_mesh() {
+    let mut site = Site::empty();
+    let mut service = site.command(&["up", "--found", "second"]);
+    let service = service.stdin(Stdio::null()).stdout(Stdio::null());
+    let mut service = service.stderr(Stdio::piped()).spawn().unwrap();
+    let said = BufReader::new(service.stderr.take().unwrap()).lines();
+    site.node = Some(service);
+
+    let mut said = said.map_while(Result::ok);
+    let first_line = said.next().unwrap();
+    assert!(first_line.contains("waiting for a ticket"), "{first_line}");
+
+    site.ok(&[&["init", "--mesh", "home"][..], &LOCAL].concat());
+    site.until_ok("the service runs", &["status"]);
+    assert_eq!(site.json(&["status", "--json"])["mesh"], "home");
 }
 
 #[test]
@@ -107,7 +118,8 @@ fn a_service_that_founded_an_empty_mesh_leaves_it_for_the_mesh_of_a_ticket() {
     let first = Site::founded("first");
     let mut second = Site::empty();
     for is_running in [true, false] {
-        second.up_with(&[&["--found", "home"][..], &LOCAL].concat());
+        second.ok(&[&["init", "--mesh", "home"][..], &LOCAL].concat());
+        second.up();
         if !is_running {
             second.stop();
         }
@@ -125,7 +137,8 @@ fn a_service_that_founded_an_empty_mesh_leaves_it_for_the_mesh_of_a_ticket() {
         second = Site::empty();
     }
     // A node with data stays in its own mesh.
-    second.up_with(&[&["--found", "home"][..], &LOCAL].concat());
+    second.ok(&[&["init", "--mesh", "home"][..], &LOCAL].concat());
+    second.up();
     second.ok(&["put", "notes/today", "milk"]);
     let stays = |second: &Site| {
         second.refuses(&["join", &first.invite(), "--yes"], 6, "also called");
@@ -135,4 +148,37 @@ fn a_service_that_founded_an_empty_mesh_leaves_it_for_the_mesh_of_a_ticket() {
     stays(&second);
     second.up();
     assert_eq!(second.ok(&["get", "notes/today"]), "milk");
+}
+
+#[test]
+fn a_hangup_reloads_the_settings_and_ends_nothing() {
+    let mut site = Site::empty();
+    let log = site.root.path().join("log");
+    site.log = Some(log.clone());
+    site.set_up(&["init", "--mesh", "home"]);
+    site.up();
+
+    let file = site.folder().join("settings.toml");
+    let first = std::fs::read_to_string(&file).unwrap();
+    let reload = |apps: &str, logged: &str| {
+        std::fs::write(&file, format!("{first}\n[apps]\n{apps}\n")).unwrap();
+        site.signal("-HUP");
+        eventually(logged, || {
+            let text = std::fs::read_to_string(&log).unwrap();
+            text.contains(logged).then_some(())
+        });
+    };
+
+    let address = crate::site::free_address();
+    reload(&format!("listen = \"{address}\""), "reloaded [apps]");
+    std::net::TcpStream::connect(address).unwrap();
+
+    // Neither a wrong file nor a server that cannot start ends the former one.
+    reload("lisen = 1", "lisen");
+    std::net::TcpStream::connect(address).unwrap();
+    reload("origins = [\"no-origin\"]", "no-origin");
+    std::net::TcpStream::connect(address).unwrap();
+
+    site.ok(&["put", "notes/a", "1"]);
+    assert!(site.stop().success());
 }

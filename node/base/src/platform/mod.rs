@@ -72,8 +72,9 @@ pub use {
 pub use {
     service::*,
     system::{
-        DEFAULT_EDITOR, DESCRIPTOR_PATHS, STDOUT_PATHS, StopSignals, URL_OPENER, editor_command,
-        expand_wildcards, keeper, local_data_folder, shell_command, shell_quoted, with_large_stack,
+        DEFAULT_EDITOR, DESCRIPTOR_PATHS, ReloadSignal, STDOUT_PATHS, StopSignals, URL_OPENER,
+        editor_command, expand_wildcards, keeper, local_data_folder, shell_command, shell_quoted,
+        with_large_stack,
     },
 };
 

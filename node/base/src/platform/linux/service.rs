@@ -94,7 +94,7 @@ Restart=on-failure
 RestartSec=2
 # It has left its mesh, or was removed.
 RestartPreventExitStatus=7
-TimeoutStopSec=30
+TimeoutStopSec=60
 
 [Install]
 WantedBy=default.target

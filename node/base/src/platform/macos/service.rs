@@ -41,7 +41,7 @@ impl UserService {
   <key>MaterializeDatalessFiles</key><true/>
   <key>RunAtLoad</key><true/>
   <key>KeepAlive</key><dict><key>SuccessfulExit</key><false/></dict>
-  <key>ExitTimeOut</key><integer>30</integer>
+  <key>ExitTimeOut</key><integer>60</integer>
   <key>StandardErrorPath</key><string>{folder}/service.log</string>
 </dict>
 </plist>

@@ -61,6 +61,21 @@ impl StopSignals {
     }
 }
 
+/// Receives SIGHUP, which asks a service to read its settings again.
+#[derive(Debug)]
+pub struct ReloadSignal(Signal);
+
+impl ReloadSignal {
+    /// Has to be called within a tokio runtime. From then on, the signal does not end the program.
+    pub fn listen() -> io::Result<Self> {
+        signal(SignalKind::hangup()).map(Self)
+    }
+
+    pub async fn next(&mut self) {
+        self.0.recv().await;
+    }
+}
+
 /// Returns the command that edits a file. Like git, this uses the shell, because `editor` may
 /// contain arguments.
 pub fn editor_command(editor: &str, file: &Path) -> Command {

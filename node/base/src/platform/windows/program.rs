@@ -46,6 +46,20 @@ impl StopSignals {
     }
 }
 
+/// Never arrives, because Windows has no signal that asks a service to read its settings again.
+#[derive(Debug)]
+pub struct ReloadSignal;
+
+impl ReloadSignal {
+    pub const fn listen() -> io::Result<Self> {
+        Ok(Self)
+    }
+
+    pub async fn next(&mut self) {
+        std::future::pending::<()>().await;
+    }
+}
+
 /// Returns the command that edits a file. This uses the shell, because `editor` may contain
 /// arguments.
 pub fn editor_command(editor: &str, file: &Path) -> Command {
