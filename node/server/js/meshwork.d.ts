@@ -37,7 +37,7 @@ export type Integer = number | bigint;
 /**
  * A consistency level.
  */
-export type Level = "any" | "local" | "one" | "quorum" | "all";
+export type Level = "auto" | "any" | "local" | "one" | "quorum" | "all";
 /**
  * Such as `{ op: 'add', amount: 1 }`.
  */

@@ -116,7 +116,7 @@ impl Inner {
         };
         let replicas = self.replicas(machine, key);
         let (needed, disks) = match level {
-            Level::Local | Level::Any => (1, machine..machine + 1),
+            Level::Local | Level::Any | Level::Auto => (1, machine..machine + 1),
             Level::One | Level::Quorum | Level::All => {
                 let placed = replicas.len().min(asked.replicas);
                 (level.needed(placed), 0..self.machines.len())

@@ -93,7 +93,7 @@ impl KeyKind {
     /// all replicas have it.
     const fn for_first_write(self) -> Self {
         match self {
-            Self::Mergeable(Level::Local | Level::Any | Level::One, caching) => {
+            Self::Mergeable(Level::Local | Level::Any | Level::Auto | Level::One, caching) => {
                 Self::Mergeable(Level::All, caching)
             }
             Self::Mergeable(Level::Quorum | Level::All, _) | Self::Strong => self,

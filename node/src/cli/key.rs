@@ -17,7 +17,7 @@ use super::{output, span};
 /// The consistency level and the timeout of a command on a key.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Reach {
-    /// Consistency level: how many replicas must take part. By default one replica, or this node alone if none can be reached
+    /// Consistency level: how many replicas must take part. By default a quorum on a server, and one replica elsewhere; this node alone if they do not answer
     #[arg(long, value_enum, value_name = "LEVEL")]
     pub(crate) level: Option<Level>,
     /// How long to wait: up to 60s, or auto for 5s of silence

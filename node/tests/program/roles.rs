@@ -227,3 +227,32 @@ fn a_limited_worker_first_starts_without_its_issuer_and_delivers_its_early_write
     other.signal("-CONT");
     other.until_ok("the write arrives", &["get", "out/early"]);
 }
+
+#[test]
+fn commands_without_a_level_write_to_two_servers_or_say_that_they_could_not() {
+    let first = Site::with(&["init", "--mesh", "home", "--name", "a", "--server"]);
+    let second = Site::with(&["join", &first.invite(), "--name", "b", "--server"]);
+    until_settled(&[&first, &second]);
+
+    // A busy machine may take longer than the half second.
+    eventually("both disks have a write", || {
+        let answer = first.json(&["put", "conf/x", "1", "--json"]);
+        (answer["acknowledged"] == 2).then_some(())
+    });
+
+    second.signal("-STOP");
+    let put = first.run(&["put", "conf/x", "2"]);
+    let get = first.run(&["get", "conf/x"]);
+    second.signal("-CONT");
+
+    assert!(put.status.success(), "{put:?}");
+    assert!(
+        String::from_utf8_lossy(&put.stderr).contains("saved on this node"),
+        "{put:?}"
+    );
+    assert_eq!(get.stdout.trim_ascii_end(), b"2");
+    assert!(
+        String::from_utf8_lossy(&get.stderr).contains("may be outdated"),
+        "{get:?}"
+    );
+}

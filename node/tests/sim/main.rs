@@ -8,6 +8,7 @@
 )]
 
 mod asleep;
+mod auto_level;
 mod battery;
 mod claims;
 mod coincidences;

@@ -28,16 +28,15 @@ impl Coordinator {
         let position = write.key.position();
         let replicas = node.holdings.replicas(&position).len();
         let here = usize::from(node.holdings.is_replica(position.partition()));
-        let alone = write.level == Level::Any;
-        let (needed, patience) = match alone {
-            true => {
+        let (needed, patience) = match write.level {
+            Level::Any => {
                 let reaches = node.reaches_any(&position);
-                (
-                    usize::from(reaches),
-                    node.io.config.patience.min(write.timeout),
-                )
+                (usize::from(reaches), node.io.config.patience)
             }
-            false => (write.level.needed(replicas.max(1)), write.timeout),
+            Level::Auto => (node.quorum(&position), node.quorum_patience(&position)),
+            Level::Local | Level::One | Level::Quorum | Level::All => {
+                (write.level.needed(replicas.max(1)), write.timeout)
+            }
         };
         if let Some(seq) = seq {
             let (io, holdings) = (&mut node.io, &node.holdings);
@@ -51,7 +50,7 @@ impl Coordinator {
                 if self.requests() < URGENT_MAX {
                     node.delivery.hurry(seq);
                 }
-                let deadline = node.io.now + patience;
+                let deadline = node.io.now + patience.min(write.timeout);
                 node.io.set_timer(deadline, Timer::Write(id));
                 self.waiting_for.insert(seq, id);
                 self.writes.insert(
@@ -65,7 +64,8 @@ impl Coordinator {
                         needed,
                         batch: node.io.journal.latest(),
                         deadline,
-                        alone,
+                        level: write.level,
+                        has_conflict: false,
                         began: node.io.now,
                         answer_by: node.io.now + write.timeout,
                     },
@@ -77,7 +77,11 @@ impl Coordinator {
                     true => 0,
                     false => here,
                 };
-                let result = Ok(Written { dot, acknowledged });
+                let result = Ok(Written {
+                    dot,
+                    acknowledged,
+                    has_conflict: false,
+                });
                 let needs = node.io.journal.latest();
                 let deadline = node.io.now + write.timeout;
                 let due = Due { deadline, needs };
@@ -102,24 +106,28 @@ impl Coordinator {
             pending.others.push(peer);
         }
         if pending.acknowledged() >= pending.needed {
-            let done = Written {
-                dot: pending.dot,
-                acknowledged: pending.acknowledged(),
-            };
-            self.end_write(id, |_| Ok(done), node);
+            self.end_write(id, |pending| Ok(pending.written()), node);
+        }
+    }
+
+    /// Handles the report of a replica that the outbox entry `seq` has left a concurrent value.
+    pub(crate) fn write_has_conflict(&mut self, seq: u64) {
+        let id = self.waiting_for.get(&seq);
+        if let Some(pending) = id.and_then(|id| self.writes.get_mut(id)) {
+            pending.has_conflict = true;
         }
     }
 
     pub(crate) fn write_timed_out(&mut self, id: RequestId, node: &mut LocalNode) {
-        let late = self.writes.get(&id).is_some_and(|pending| !pending.alone);
+        let late = self
+            .writes
+            .get(&id)
+            .is_some_and(|pending| !pending.may_end_alone());
         node.io.counts.timeouts += u64::from(late);
         self.end_write(
             id,
-            |pending| match pending.alone {
-                true => Ok(Written {
-                    dot: pending.dot,
-                    acknowledged: pending.acknowledged(),
-                }),
+            |pending| match pending.may_end_alone() {
+                true => Ok(pending.written()),
                 false => Err(WriteError::Timeout {
                     acknowledged: pending.acknowledged(),
                     needed: pending.needed,

@@ -11,8 +11,8 @@ use crate::io::Io;
 use crate::io::timers::Timer;
 use crate::local_node::LocalNode;
 use crate::output::Output;
-use crate::request::RequestId;
 use crate::request::silence::Silence;
+use crate::request::{Level, RequestId};
 
 impl Coordinator {
     /// Records a request with a timeout of silence. Returns the timeout without this mark.
@@ -45,8 +45,13 @@ impl Coordinator {
         match timer {
             Timer::Write(id) => {
                 let write = self.writes.get_mut(&id)?;
+                if write.level == Level::Auto {
+                    // A laptop behind a busy line must not slow down the clients of a server.
+                    return None;
+                }
+
                 let carriers = node.delivery.carriers(write.seq);
-                let at = if write.alone {
+                let at = if write.may_end_alone() {
                     let at = io.silent_later(&carriers, write.began, io.config.patience)?;
                     at.min(write.answer_by)
                 } else {

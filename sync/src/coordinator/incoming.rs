@@ -1,13 +1,14 @@
 //! Merges the changes that peers push to this node.
 
 use meshwork_crdt::Object;
+use meshwork_dht::Position;
 use meshwork_membership::NodeId;
 use meshwork_membership::planted::{Bug, planted};
 
 use crate::coordinator::room;
 use crate::local_node::{LocalNode, MERGED_FACTOR};
 use crate::merge::arrival::{Arrival, DeltaOrigin};
-use crate::message::{Item, Message, Refusal, TAKEN};
+use crate::message::{CONFLICT, Item, Message, Refusal, TAKEN};
 use crate::output::{Output, Refuser};
 use crate::policy::tokens::Right;
 use crate::terms::Terms;
@@ -23,6 +24,8 @@ struct TakenItem {
     had_collected_writes: bool,
     /// Whether a version that may be forged has deleted a value of the item before its arrival.
     was_deleted_in_advance: bool,
+    /// Whether the item is from a server, and has left a concurrent value in a register.
+    has_conflict: bool,
 }
 
 /// The contents of the acknowledgement of a push.
@@ -89,6 +92,9 @@ impl PushAnswer {
         let understands_remark = node.io.peers.speaks(from, Terms::V6);
         if taken.was_deleted_in_advance && understands_remark {
             self.remarks.push((at | TAKEN, EXAMINE_VERSION));
+        }
+        if taken.has_conflict {
+            self.remarks.push((at | TAKEN, CONFLICT));
         }
         if taken.had_collected_writes {
             self.remarks.push((at | TAKEN, Refusal::Deleted));
@@ -161,7 +167,14 @@ fn receive_item(from: NodeId, item: &Item, node: &mut LocalNode) -> Result<Taken
         is_ahead: is_ahead && applied.changed(),
         had_collected_writes: accepted.had_collected_writes,
         was_deleted_in_advance: accepted.was_deleted_in_advance,
+        has_conflict: applied.had_value && node.is_server(&from) && has_siblings(&position, node),
     })
+}
+
+fn has_siblings(position: &Position, node: &mut LocalNode) -> bool {
+    let entry = node.storage.entry(position, &node.io);
+    let register = entry.and_then(|it| it.object.as_register());
+    register.is_some_and(|it| it.siblings().nth(1).is_some())
 }
 
 /// Checks the sender's rights, the room and the limits for an item, and returns its delta.

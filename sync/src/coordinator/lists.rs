@@ -8,9 +8,9 @@ use meshwork_membership::NodeId;
 use serde_bytes::ByteBuf;
 
 use crate::cache::Cache;
-use crate::coordinator::Coordinator;
 use crate::coordinator::pending::PendingList;
 use crate::coordinator::waiting::Postponed;
+use crate::coordinator::{Coordinator, auto_level};
 use crate::io::timers::Timer;
 use crate::key::{Key, Prefix};
 use crate::local_node::LocalNode;
@@ -56,6 +56,10 @@ impl Coordinator {
         node: &mut LocalNode,
         cache: &Cache,
     ) {
+        if list.level == Level::Auto && !node.is_one_of_several_servers() {
+            list.level = Level::Any;
+        }
+
         let most = node
             .distant_reads_max()
             .map_or(NAMES_MAX, |_| DISTANT_NAMES_MAX);
@@ -90,6 +94,7 @@ impl Coordinator {
         let seen = seen_here(&kept, node);
         let patience = match list.level {
             Level::Any => list.timeout.min(node.io.config.patience),
+            Level::Auto => list.timeout.min(auto_level::PATIENCE),
             Level::Local | Level::One | Level::Quorum | Level::All => list.timeout,
         };
         let pending = PendingList {
@@ -469,7 +474,7 @@ fn listed_whole(partitions: impl IntoIterator<Item = Partition>, node: &LocalNod
 fn looks_at(level: Level, partition: Partition, node: &LocalNode) -> usize {
     let replicas = node.holdings.placement().replicas(partition).len();
     match level {
-        Level::Any => Level::Quorum.needed(replicas),
+        Level::Any | Level::Auto => Level::Quorum.needed(replicas),
         Level::Local | Level::One | Level::Quorum | Level::All => level.needed(replicas),
     }
 }
@@ -623,5 +628,7 @@ fn is_short(level: Level, partition: Partition, seen: usize, node: &LocalNode) -
         true => 1,
         false => Level::Quorum.needed(replicas),
     };
-    seen < needed && !node.is_current(partition)
+
+    // A current copy may lack a write that another server has just acknowledged.
+    seen < needed && (level == Level::Auto || !node.is_current(partition))
 }

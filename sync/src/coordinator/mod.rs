@@ -16,6 +16,7 @@
 
 mod acknowledgements;
 pub(crate) mod admission;
+pub(crate) mod auto_level;
 mod deadlines;
 mod drafts;
 pub(crate) mod histories;

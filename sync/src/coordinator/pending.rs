@@ -9,8 +9,8 @@ use meshwork_membership::{NodeId, Time};
 
 use crate::key::Key;
 use crate::message::listing::NamesAnswer;
-use crate::request::RequestId;
 use crate::request::lists::List;
+use crate::request::{Level, RequestId, Written};
 
 /// A write that waits for replicas.
 #[derive(Debug)]
@@ -28,9 +28,9 @@ pub(super) struct PendingWrite {
     pub(super) batch: u64,
     pub(super) began: Time,
     pub(super) deadline: Time,
-    /// Whether the write is acknowledged as stored on this node alone, if no replica has answered
-    /// by the deadline.
-    pub(super) alone: bool,
+    pub(super) level: Level,
+    /// Whether a replica has reported a concurrent value.
+    pub(super) has_conflict: bool,
     /// The time by which the client receives an answer, even if the disk has not finished.
     pub(super) answer_by: Time,
 }
@@ -39,6 +39,24 @@ impl PendingWrite {
     /// The number of replicas that have the write.
     pub(super) const fn acknowledged(&self) -> usize {
         self.here + self.others.len()
+    }
+
+    /// Whether the write succeeds even if no replica has answered by the deadline.
+    pub(super) fn may_end_alone(&self) -> bool {
+        self.level < Level::One
+    }
+
+    /// The answer with the present acknowledgements.
+    pub(super) const fn written(&self) -> Written {
+        Written {
+            dot: self.dot,
+            acknowledged: if self.others.is_empty() {
+                0
+            } else {
+                self.acknowledged()
+            },
+            has_conflict: self.has_conflict,
+        }
     }
 }
 

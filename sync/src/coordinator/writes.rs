@@ -46,7 +46,7 @@ impl Coordinator {
     pub(crate) fn change(
         &mut self,
         id: RequestId,
-        write: KeyChange,
+        mut write: KeyChange,
         node: &mut LocalNode,
         cache: &mut Cache,
     ) {
@@ -55,6 +55,13 @@ impl Coordinator {
         }
 
         let position = write.key.position();
+        write.level = node.write_level(write.level, &position);
+
+        if fetches_from_quorum(&write, node) && node.holdings.is_replica(position.partition()) {
+            let timeout = node.quorum_patience(&position).min(write.timeout);
+            return self.fetch_before(id, write, timeout, node, cache);
+        }
+
         let quality = node.quality(position.partition());
         let reaches_replica = node.reaches_any(&position);
 
@@ -123,6 +130,7 @@ impl Coordinator {
             Err(_unreadable) => CausalContext::new(),
         };
 
+        let needs_quorum = fetches_from_quorum(&write, node);
         let purpose = ReadPurpose::BeforeWrite {
             id,
             deadline: node.io.now + write.timeout,
@@ -133,7 +141,10 @@ impl Coordinator {
         // and a complete replica counts as the first answer itself.
         let current_answers = 1;
         let mut fetch = PendingRead::new(key, have, purpose, current_answers);
-        fetch.quorum = Level::Quorum.needed(node.holdings.replicas(&position).len());
+        fetch.quorum = node.quorum(&position);
+        if needs_quorum {
+            fetch.await_quorum(fetch.quorum);
+        }
         fetch.answered = usize::from(node.holdings.is_whole(position.partition()));
         self.ask(fetch, timeout, node);
     }
@@ -252,6 +263,12 @@ impl AppliedWrite {
             queued: None,
         }
     }
+}
+
+/// Whether a write has to see the writes that other servers have acknowledged.
+pub(super) fn fetches_from_quorum(write: &KeyChange, node: &LocalNode) -> bool {
+    !write.work.needs_no_state()
+        && node.read_level(write.level, &write.key.position()) == Level::Auto
 }
 
 /// Whether a write has to see the state of the replicas first, so that it replaces their values.

@@ -19,7 +19,7 @@ use crate::io::Io;
 use crate::io::tasks::Task;
 use crate::io::timers::Timer;
 use crate::key::Key;
-use crate::message::{Item, Message, Refusal, RejectMessage, SHORT_BYTES_MAX, TAKEN};
+use crate::message::{CONFLICT, Item, Message, Refusal, RejectMessage, SHORT_BYTES_MAX, TAKEN};
 use crate::output::Refuser;
 use crate::placement::holdings::Holdings;
 use crate::storage::Storage;
@@ -355,6 +355,7 @@ impl Delivery {
             && push.via == from
         {
             self.compare_clocks(from, seqs, refused, io, storage);
+            note_conflicts(seqs, refused, io);
         }
         self.note_covered(&push, refused, io, holdings);
         let deleted = refused.iter().filter(|(_, why)| *why == Refusal::Deleted);
@@ -557,6 +558,18 @@ fn offered_again(peer: &NodeId, refusal: Refusal, io: &Io) -> Time {
 /// Offers a peer at once all changes that it has refused.
 pub(crate) fn offer_again(peer: NodeId, io: &mut Io) {
     io.fire_now(|timer| matches!(timer, Timer::Unpark(of, _) | Timer::Offer(of, _) if *of == peer));
+}
+
+/// Reports the delivered entries of the outbox that have left a concurrent value on a replica.
+fn note_conflicts(delivered: &[u64], answer: &[(u32, Refusal)], io: &mut Io) {
+    for (at, reason) in answer {
+        if at & TAKEN != 0
+            && *reason == CONFLICT
+            && let Some(seq) = delivered.get((at & !TAKEN) as usize)
+        {
+            io.add_task(Task::Conflict(*seq));
+        }
+    }
 }
 
 impl Delivery {

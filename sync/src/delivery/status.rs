@@ -51,7 +51,7 @@ pub struct SecondCopy {
 
 impl SecondCopy {
     /// The time after which a write counts as unconfirmed.
-    pub const PATIENCE: Duration = Duration::from_millis(500);
+    pub const PATIENCE: Duration = crate::coordinator::auto_level::PATIENCE;
     /// The number of checked writes. Replicas receive earlier ones first.
     const WRITES_MAX: usize = 1_024;
 

@@ -134,6 +134,7 @@ mod tests {
         let done = Written {
             dot: Dot::new(ReplicaId::from_bytes([1; 8]), 1),
             acknowledged: 1,
+            has_conflict: false,
         };
         for is_late in [false, true] {
             let io = &mut here.node.io;

@@ -61,6 +61,8 @@ pub(crate) enum Task {
     KeepCovered(Position),
     /// Fetch the version that has deleted a write before its arrival, because it may be forged.
     FetchCovered(Position),
+    /// A replica has a value that is concurrent with this delta of the outbox.
+    Conflict(u64),
     /// A replica has acknowledged this delta of the outbox.
     Acknowledged(NodeId, u64, Position),
     /// The peer has answered a push of this sync session, which this node has started. It has not

@@ -139,6 +139,10 @@ pub enum Refusal {
 /// these releases are not informed.
 pub const TAKEN: u32 = 1 << 31;
 
+/// With [`TAKEN`], the remark that the key of an item has a concurrent value. Protocol 7 ignores
+/// this reason beside the flag, whereas it could not decode a new one.
+pub(crate) const CONFLICT: Refusal = Refusal::TooLarge;
+
 /// The kind of a message that asks or answers a question about keys, with the number of the
 /// question.
 ///

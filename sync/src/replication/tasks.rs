@@ -56,6 +56,7 @@ impl Replication {
                 Task::AssignMirrors => cache.assign_mirrors(node),
                 Task::ReviewHistory => node.history.review_history(&mut node.io),
                 Task::Expired(position, at_ms) => self.report_expired(&position, at_ms),
+                Task::Conflict(seq) => coordinator.write_has_conflict(seq),
                 Task::Acknowledged(peer, seq, position) => {
                     coordinator.write_acknowledged(peer, seq, node);
                     acknowledge_renewal(&position, seq, node);
@@ -76,9 +77,7 @@ impl Replication {
                 Task::Renew(key, parts, loss) => coordinator.renew(key, *parts, *loss, node, cache),
                 Task::Expire(key) => coordinator.expire(key, node, cache),
                 Task::Delete(key) => coordinator.delete(key, node, cache),
-                Task::DropExpired(position, until_ms) => {
-                    cache.drop_expired_copy(&position, until_ms, node);
-                }
+                Task::DropExpired(at, until_ms) => cache.drop_expired_copy(&at, until_ms, node),
                 Task::GiveUp(failure) => coordinator.give_up(&failure, node),
             }
         }

@@ -34,6 +34,12 @@ pub enum Level {
     /// [`Found::stale`] and [`Written::acknowledged`] tell the two cases apart.
     #[default]
     Any,
+    /// On a server, a quorum if it answers within half a second, and otherwise this node alone. On
+    /// other nodes, the same as [`Self::Any`]. This is the default of the HTTP API.
+    ///
+    /// A request sees the earlier writes at this level on all servers, unless [`Found::stale`] is
+    /// set or [`Written::acknowledged`] is 0.
+    Auto,
     /// One replica of the key.
     One,
     /// More than half of the key's replicas.
@@ -47,7 +53,7 @@ impl Level {
     #[must_use]
     pub const fn needed(self, replicas: usize) -> usize {
         match self {
-            Self::Local | Self::Any => 0,
+            Self::Local | Self::Any | Self::Auto => 0,
             Self::One => 1,
             Self::Quorum => replicas / 2 + 1,
             Self::All => replicas,
@@ -60,6 +66,7 @@ impl fmt::Display for Level {
         f.write_str(match self {
             Self::Local => "local",
             Self::Any => "any",
+            Self::Auto => "auto",
             Self::One => "one",
             Self::Quorum => "quorum",
             Self::All => "all",
@@ -71,17 +78,24 @@ impl fmt::Display for Level {
 ///
 /// The caller is at fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a consistency level must be any, local, one, quorum or all")]
+#[error("a consistency level must be auto, any, local, one, quorum or all")]
 pub struct ParseLevel;
 
 impl FromStr for Level {
     type Err = ParseLevel;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        [Self::Any, Self::Local, Self::One, Self::Quorum, Self::All]
-            .into_iter()
-            .find(|level| level.to_string() == text)
-            .ok_or(ParseLevel)
+        [
+            Self::Auto,
+            Self::Any,
+            Self::Local,
+            Self::One,
+            Self::Quorum,
+            Self::All,
+        ]
+        .into_iter()
+        .find(|level| level.to_string() == text)
+        .ok_or(ParseLevel)
     }
 }
 
@@ -158,8 +172,11 @@ pub struct Written {
     ///
     /// 0 means that this node has reached no other replica, and alone has the write, whether or not
     /// it is a replica itself. It delivers the write as soon as it reaches a replica. Only writes
-    /// at [`Level::Any`] and [`Level::Local`] are acknowledged in this case.
+    /// at [`Level::Auto`], [`Level::Any`] and [`Level::Local`] are acknowledged in this case.
     pub acknowledged: usize,
+    /// Whether a replica has reported to this server that the key has a concurrent value beside the
+    /// written one.
+    pub has_conflict: bool,
 }
 
 impl Written {

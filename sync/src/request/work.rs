@@ -117,6 +117,18 @@ impl Work {
         matches!(self, Self::Operation(Op::Put(_)))
     }
 
+    /// Whether the change is right even if it has not seen the latest writes. For a put, this holds
+    /// only with the [report of a conflict](crate::coordinator::auto_level).
+    pub(crate) const fn needs_no_state(&self) -> bool {
+        matches!(
+            self,
+            Self::Merge(_)
+                | Self::Operation(
+                    Op::Put(_) | Op::Add(_) | Op::Increase(_) | Op::Insert(_) | Op::Chunk(_)
+                )
+        )
+    }
+
     /// Whether the change depends on the present value.
     pub(crate) const fn reads_value(&self) -> bool {
         matches!(self, Self::Function(_))

@@ -508,7 +508,7 @@ impl FileEntry {
             return Ok(written);
         }
         let mut options = self.options;
-        if pinned.is_some() && options.level == Level::Any {
+        if pinned.is_some() && matches!(options.level, Level::Any | Level::Auto) {
             // This node keeps the content until a quorum has the reference, as it does offline.
             options.level = Level::Local;
         }

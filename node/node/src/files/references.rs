@@ -310,7 +310,7 @@ impl Mesh {
         reference: FileReference,
         options: Options,
     ) -> Result<(), RequestError<WriteError>> {
-        let may_owe = matches!(options.level, Level::Local | Level::Any);
+        let may_owe = options.level < Level::One;
         let Some(contents) = self.running.contents.as_ref().filter(|_| may_owe) else {
             return self.add_reference(file, reference, options).await;
         };

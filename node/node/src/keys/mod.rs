@@ -114,6 +114,7 @@ impl Mesh {
         let references = self.renew_references(key, [&mut op]);
         let held = self.refer_at_quorum(key, &references, options).await?;
         let as_strong = StrongOp::of(key, &op);
+        let is_plain_put = matches!(op, Op::Put(_)) && references.is_empty();
         let work = match references.is_empty() {
             true => op.into(),
             // After a crash, this node removes the references of files that it does not have. A
@@ -131,7 +132,43 @@ impl Mesh {
                 (Some(op), _) => self.write_strong(op, options.timeout).await,
                 (None, _) => Err(WriteError::Strong { namespace }.into()),
             },
+            Ok(first) if first.has_conflict && is_plain_put && options.level == Level::Auto => {
+                Ok(Box::pin(self.repeat_put(key, first, expires, options)).await)
+            }
             written => Ok(written?),
+        }
+    }
+
+    /// Writes the value of a put again, so that it replaces the values that other servers had
+    /// acknowledged before. A function reads these from a quorum first.
+    async fn repeat_put(
+        &self,
+        key: &Key,
+        first: Written,
+        expires: Expires,
+        options: Options,
+    ) -> Written {
+        let dot = first.dot;
+        let put_again = WorkFunction::new(move |draft| {
+            let Some(register) = draft.object().as_register() else {
+                return Ok(());
+            };
+
+            // A later write may have replaced the value, which then must not return.
+            let own = register.siblings().find(|(it, ..)| *it == dot);
+            let Some((.., value)) = own.filter(|_| register.siblings().count() > 1) else {
+                return Ok(());
+            };
+
+            let put = Op::Put(value.clone());
+            draft.apply(&put).map(drop)
+        });
+
+        // The first put has taken effect, so the caller must not get a refusal of the second one.
+        let change = change_of(key, put_again.into(), expires, options);
+        match self.write_in_session(change).await {
+            Some(Ok(second)) if !second.is_nothing() => second,
+            Some(_) | None => first,
         }
     }
 

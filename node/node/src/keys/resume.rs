@@ -313,7 +313,7 @@ impl CursorWatch {
     fn snapshot_again(&self) -> Duration {
         match self.options.level {
             Level::Local => LOCAL_SNAPSHOT_AGAIN,
-            Level::Any | Level::One | Level::Quorum | Level::All => SNAPSHOT_AGAIN,
+            Level::Any | Level::Auto | Level::One | Level::Quorum | Level::All => SNAPSHOT_AGAIN,
         }
     }
 

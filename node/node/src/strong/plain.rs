@@ -81,6 +81,7 @@ impl Mesh {
         Ok((branch == Branch::Then).then_some(Written {
             dot: Dot::new(STRONG_GROUP, revision.0),
             acknowledged: 1,
+            has_conflict: false,
         }))
     }
 

@@ -117,7 +117,9 @@ pub(super) async fn change(
 
 pub(super) async fn acknowledge(asked: &KeyRequest, op: Op) -> JsonResult<Acknowledged> {
     let inserts = inserts_element(&op);
-    let Written { dot, acknowledged } = asked.write(op).await?;
+    let Written {
+        dot, acknowledged, ..
+    } = asked.write(op).await?;
     Ok(Json(Acknowledged {
         acknowledged,
         element: inserts.then(|| dot.to_string()),

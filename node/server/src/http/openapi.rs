@@ -43,12 +43,13 @@ struct SharedParameters {
     run: String,
     /// The id of the token.
     id: String,
-    /// The consistency level: the replicas that must take part. By default `any`: one replica, or
-    /// this node alone if none is reachable, so that requests work without a network. 503
-    /// `not_here`: at `any`, this node has nothing to return or to remove, and reaches too few
+    /// The consistency level: the replicas that must take part. `any` is one replica, or this node
+    /// alone if none is reachable, so that requests work without a network. The default `auto` is
+    /// a quorum on a server, which answers alone after half a second, and `any` elsewhere. 503
+    /// `not_here`: at these levels, this node has nothing to return or to remove, and reaches too few
     /// replicas to know whether the key exists. From `one` upwards, a request waits for replicas
     /// for up to `timeout_ms`.
-    #[schemars(extend("enum" = ["any", "local", "one", "quorum", "all"], "default" = "any"))]
+    #[schemars(extend("enum" = ["auto", "any", "local", "one", "quorum", "all"], "default" = "auto"))]
     level: String,
     /// The time limit of the request. The default counts only the silence of replicas.
     #[schemars(range(max = 60_000), extend("default" = 5_000))]

@@ -182,9 +182,12 @@ pub(super) fn options(
     level: Option<&str>,
     timeout_ms: Option<u64>,
 ) -> Result<Options, DoorFailure> {
-    let level = level.map_or(Ok(Level::default()), |level| {
+    let level = level.map_or(Ok(Level::Auto), |level| {
         level.parse().map_err(|_wrong| {
-            DoorFailure::bad("bad_level", "level must be any, local, one, quorum or all")
+            DoorFailure::bad(
+                "bad_level",
+                "level must be auto, any, local, one, quorum or all",
+            )
         })
     })?;
     let timeout = timeout(timeout_ms)?.unwrap_or(Options::default().timeout);

@@ -14,6 +14,7 @@ use crate::cache::Cache;
 use crate::coordinator::Coordinator;
 use crate::coordinator::reads::merge_own;
 use crate::coordinator::reads::pending::{PendingRead, ReadPurpose};
+use crate::coordinator::writes::fetches_from_quorum;
 use crate::io::timers::Timer;
 use crate::key::Key;
 use crate::local_node::LocalNode;
@@ -23,7 +24,7 @@ impl Coordinator {
     pub(crate) fn write_after(
         &mut self,
         id: RequestId,
-        write: KeyChange,
+        mut write: KeyChange,
         seen: CausalContext,
         node: &mut LocalNode,
         cache: &mut Cache,
@@ -33,6 +34,11 @@ impl Coordinator {
         if is_strong || !lacks(&write.key, &has, &seen, node, cache) {
             return self.change(id, write, node, cache);
         }
+
+        let position = write.key.position();
+        write.level = node.write_level(write.level, &position);
+        let needs_quorum = fetches_from_quorum(&write, node);
+
         let (key, timeout) = (write.key.clone(), write.timeout);
         let patience = timeout.min(node.io.config.patience);
         let purpose = ReadPurpose::BeforeWrite {
@@ -42,6 +48,9 @@ impl Coordinator {
         };
         let mut pending = PendingRead::new(key, has, purpose, 1);
         pending.seen = seen;
+        if needs_quorum {
+            pending.await_quorum(node.quorum(&position));
+        }
         merge_own(&mut pending, node, cache);
         self.ask(pending, patience, node);
     }

@@ -60,24 +60,28 @@ impl Coordinator {
         let position = read.key.position();
         let partition = position.partition();
         let replicas = node.holdings.replicas(&position).len();
-        let needed = read.level.needed(replicas.max(1));
+        let level = node.read_level(read.level, &position);
+        let needs_quorum = level == Level::Auto;
+        let needed = level.needed(replicas.max(1));
         let is_behind = lacks(&read.key, &read.since, &seen, node, cache);
-        if !is_behind && needed <= 1 && node.is_current(partition) {
+        if !is_behind && needed <= 1 && !needs_quorum && node.is_current(partition) {
             return answer_here(id, &read, node, cache);
         }
         // If one replica suffices, this node's own copy is enough if it counts towards quorums.
         let is_own = !is_behind && needed == 1 && node.holdings.is_whole(partition);
-        let alone = is_own || matches!(read.level, Level::Local | Level::Any);
-        if alone && !is_behind {
+        let alone = is_own || level < Level::One;
+        if alone && !is_behind && !needs_quorum {
             let is_here = cache.is_here(&position, node);
             let is_placed = replicas == 0 || node.holdings.is_replica(partition);
             // Nodes that are not replicas may hold later changes in a hinted handoff.
             let asks = node.reaches_any(&position)
                 || !hint_holders(partition, &node.io, &node.holdings).is_empty();
-            let answers = match read.level {
+            let answers = match level {
                 Level::Local if is_bundle(&read.key) && cache.keeps(&read.key) => true,
                 Level::Local => is_placed || is_here,
-                Level::Any | Level::One | Level::Quorum | Level::All => !asks && is_here,
+                Level::Any | Level::Auto | Level::One | Level::Quorum | Level::All => {
+                    !asks && is_here
+                }
             };
             if answers || (!is_placed && cache.reads_alone(&read.key, node)) {
                 return answer_here(id, &read, node, cache);
@@ -96,10 +100,15 @@ impl Coordinator {
         let mut pending = PendingRead::new(read.key, read.since, purpose, needed.max(1));
         pending.alone = alone;
         pending.answer_by = node.io.now + read.timeout;
+        if needs_quorum {
+            pending.await_quorum(node.quorum(&position));
+        }
         merge_own(&mut pending, node, cache);
         let mut timeout = read.timeout;
         if is_behind {
             pending.seen = seen;
+        } else if needs_quorum && node.holdings.is_replica(partition) {
+            timeout = timeout.min(node.quorum_patience(&position));
         } else if alone && cache.shares(&pending.key) {
             timeout = timeout.min(node.io.config.fetch_timeout);
         } else if alone && cache.is_here(&position, node) {
@@ -346,6 +355,7 @@ impl Coordinator {
             if everybody {
                 pending.answered = pending.answered.max(1);
                 pending.best = CopyQuality::Current;
+                pending.needs_quorum = false;
             }
             self.end_read(id, node, cache);
         } else if pending.may_end_short() {

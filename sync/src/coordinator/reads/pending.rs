@@ -24,6 +24,8 @@ pub(crate) struct PendingRead {
     pub(super) needed: usize,
     /// Whether this node may answer alone if no replica does.
     pub(super) alone: bool,
+    /// Whether a single current copy is too little, because it may lack a write that is on its way.
+    pub(super) needs_quorum: bool,
     /// The number of answers from complete copies, including this node's own one.
     pub(in crate::coordinator) answered: usize,
     /// The number of replicas that are a majority.
@@ -124,6 +126,7 @@ impl PendingRead {
             purpose,
             needed,
             alone: false,
+            needs_quorum: false,
             answered: 0,
             quorum: 1,
             best: CopyQuality::Incomplete,
@@ -147,6 +150,12 @@ impl PendingRead {
             hedge_at: Time::ZERO,
             answer_by: Time::ZERO,
         }
+    }
+
+    /// Lets the read wait for a quorum. A read that ends with fewer answers is stale.
+    pub(in crate::coordinator) const fn await_quorum(&mut self, quorum: usize) {
+        self.needed = quorum;
+        self.needs_quorum = true;
     }
 
     /// Joins the answer of a replica with the earlier ones. Read repair spreads any rescued values.
@@ -262,8 +271,8 @@ impl PendingRead {
 
     /// Whether the merged state contains everything that a majority of the replicas has.
     pub(super) fn shows_all(&self) -> bool {
-        self.checking.is_empty()
-            && (self.best == CopyQuality::Current || self.answered >= self.quorum)
+        let is_one_enough = self.best == CopyQuality::Current && !self.needs_quorum;
+        self.checking.is_empty() && (is_one_enough || self.answered >= self.quorum)
     }
 
     /// Whether the answer would report a key as absent although this node has a damaged record of
@@ -294,7 +303,8 @@ impl PendingRead {
                 false => self.answered >= self.needed,
             };
         }
-        self.has_seen() && (self.alone || self.answered >= self.needed)
+        let may_be_alone = self.alone && !self.needs_quorum;
+        self.has_seen() && (may_be_alone || self.answered >= self.needed)
     }
 
     /// Whether the answer contains the version that the client has seen, except for writes that

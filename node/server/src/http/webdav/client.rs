@@ -45,7 +45,7 @@ impl DavClient {
     }
 
     pub(super) fn entry(&self, key: Key) -> FileEntry {
-        FileEntry::new(self.mesh().clone(), key, Options::default())
+        FileEntry::new(self.mesh().clone(), key, Options::level(Level::Auto))
     }
 
     /// Returns the key for a new file at a place.
