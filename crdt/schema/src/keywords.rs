@@ -6,6 +6,7 @@ use meshwork_crdt::internals::canonical_json;
 use serde_json::{Map, Value};
 
 use crate::compile::{Compiler, InvalidSchema, WARNINGS_MAX};
+use crate::formats::check_of;
 use crate::judge::Guard;
 use crate::pattern::{Pattern, UnusablePattern};
 use crate::rules::{ARRAY, Misfit, NUMBER, OBJECT, Rules, RulesId, STRING, TYPES, Test};
@@ -54,6 +55,10 @@ impl<'a> Compiler<'a> {
             "const" => vec![among(std::slice::from_ref(keyword.value))],
             "enum" => vec![among(&self.source.read::<Vec<Value>>(keyword.value)?)],
             "pattern" => vec![self.pattern(keyword.value)?],
+            "format" if let Some(check) = keyword.value.as_str().and_then(check_of) => {
+                let need = format!("have the format {}", keyword.value);
+                vec![(Test::Pattern(Pattern::Shared(check)), need)]
+            }
             "format" if keyword.is_beside("pattern") || keyword.is_beside("allOf") => Vec::new(),
             "format" => vec![self.format(keyword.value)?],
             "uniqueItems" if self.source.read(keyword.value)? => {

@@ -22,6 +22,7 @@ mod merging;
 mod source;
 
 mod automaton;
+mod formats;
 mod pattern;
 
 mod check;

@@ -5,6 +5,7 @@ use regex_syntax::ast::ErrorKind;
 
 use crate::automaton::Automaton;
 use crate::check::Budget;
+use crate::formats::FormatCheck;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Pattern {
@@ -12,6 +13,8 @@ pub(crate) enum Pattern {
     Plain(Vec<(Regex, bool)>),
     /// A slower matcher for inner lookarounds, and for repetitions of large classes.
     General(Automaton),
+    /// A format with one matcher for all schemas.
+    Shared(FormatCheck),
 }
 
 /// The reason for which a pattern has no matcher.
@@ -75,7 +78,8 @@ impl Pattern {
         Some(Self::Plain(all))
     }
 
-    /// Returns the pattern of a common `format`. It allows February 29 in each year.
+    /// Returns the pattern of a `format` that counts towards the cost of its schema.
+    /// It allows February 29 in each year.
     ///
     /// Pydantic, Valibot and Zod 3 also use the formats of RFC 3339 for local times and for other
     /// spellings of ISO 8601, so the seconds and the zone are optional.
@@ -101,6 +105,7 @@ impl Pattern {
         match self {
             Self::Plain(all) => all.iter().all(|(it, must)| it.is_match(text) == *must),
             Self::General(automaton) => automaton.matches(text, budget),
+            Self::Shared(check) => check(text),
         }
     }
 
@@ -108,6 +113,7 @@ impl Pattern {
         match self {
             Self::Plain(all) => all.iter().map(|it| it.0.memory_usage()).sum(),
             Self::General(automaton) => automaton.bytes(),
+            Self::Shared(_) => 0,
         }
     }
 }

@@ -138,7 +138,7 @@ fn an_unusable_schema_is_refused_with_its_place_and_reason() {
 #[test]
 fn common_formats_are_checked_and_other_annotations_are_named() {
     let schema = parse(
-        &json!({"required": ["id"], "properties": {"at": {"format": "date-time"}, "link": {"format": "uri"}}}),
+        &json!({"required": ["id"], "properties": {"at": {"format": "date-time"}, "link": {"format": "iri"}}}),
     );
     for (time, fits) in [
         ("2027-01-31T08:00:00.5+01:00", true),
@@ -158,6 +158,42 @@ fn common_formats_are_checked_and_other_annotations_are_named() {
         Vec::from_iter(schema.unchecked()),
         ["#/properties/link/format", "#/required/id"]
     );
+}
+
+#[test]
+fn a_format_of_a_library_refuses_other_texts() {
+    for (format, valid, invalid) in [
+        ("uri", "https://bücher.example/a b", "example.org/a"),
+        ("uri", "urn:isbn:0", "https://"),
+        ("multi-host-uri", "postgres://a:1,b:2/db", "a:1,b:2"),
+        ("hostname", "db-1.example.", "db_1"),
+        ("ipv4", "10.0.0.1", "10.0.0.256"),
+        ("ipv6", "fe80::1%eth0", "10.0.0.1"),
+        ("ipv4network", "10.0.0.0/255.0.0.0", "10.0.0.0/33"),
+        ("ipvanyinterface", "::1/128", "::1/129"),
+        (
+            "uuid7",
+            "019a4567-e89b-72d3-a456-426614174000",
+            "019a4567-e89b-42d3-a456-426614174000",
+        ),
+        ("duration", "PT0S", "P1H"),
+        ("base64url", "a-_=", "a+/="),
+        ("json-string", "[1]", "[1"),
+    ] {
+        let schema = parse(&json!({"properties": {"f": {"format": format, "pattern": "."}}}));
+        let check = |text| schema.check(json!({"f": text}).to_string().as_bytes());
+
+        assert_eq!(check(valid), Ok(()), "{format}");
+        assert_eq!(check(invalid).unwrap_err().rule, "format", "{format}");
+    }
+}
+
+#[test]
+fn a_stored_schema_with_many_formats_stays_readable() {
+    let fields = (0..2_000).map(|it| (format!("f{it}"), json!({"format": "duration"})));
+    let schema = parse(&json!({"properties": Value::from_iter(fields)}));
+
+    assert!(schema.check(br#"{"f1999": "soon"}"#).is_err());
 }
 
 #[test]
