@@ -11,6 +11,7 @@ use bytes::Bytes;
 use http_body_util::Full;
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyAlgorithm, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey};
+use meshwork_base::internals::tasks::spawn;
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::blocking;
 use meshwork_base::wall_clock;
@@ -20,6 +21,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::config::{SignInConfig, is_private};
 
@@ -31,8 +33,10 @@ pub(super) struct IssuerKeys {
     web: WebClient,
     file: Option<DataFile>,
     known: Locked<Arc<KnownKeys>>,
-    /// Held by the request that fetches the keys.
-    fetching: tokio::sync::Mutex<()>,
+    /// Held by the task that fetches the keys.
+    fetching: Arc<tokio::sync::Mutex<()>>,
+    /// Ends that task.
+    pub(super) stop: CancellationToken,
     problem: Arc<IssuerProblem>,
 }
 
@@ -51,7 +55,7 @@ impl IssuerProblem {
 #[derive(Debug, Default)]
 struct KnownKeys {
     keys: Vec<IssuerKey>,
-    /// When the issuer last answered, in milliseconds since 1970, and when this run last asked it.
+    /// When the issuer last answered, in milliseconds since 1970, and when this run's last request ended.
     fetched: Option<u64>,
     asked: Option<Instant>,
     /// The error of the last request, if it failed.
@@ -106,8 +110,12 @@ const KEPT_WITHOUT_ANSWER: Duration = Duration::from_hours(24);
 /// value applies while no keys are accepted.
 const ASK_EVERY: Duration = Duration::from_mins(1);
 const ASK_FIRST_EVERY: Duration = Duration::from_secs(5);
-/// The time limit for both requests together.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The time limit for each answer of an issuer.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(20);
+/// How long a client waits for a fetch, which then continues. Clients give up after 15 s.
+const CLIENT_WAITS: Duration = Duration::from_secs(10);
+/// How long a fetch waits for the disk.
+const STORED_WITHIN: Duration = Duration::from_secs(5);
 /// The longest answer in bytes, and the largest number of keys.
 const ANSWER_BYTES_MAX: usize = 256 << 10;
 const KEYS_MAX: usize = 64;
@@ -129,39 +137,51 @@ impl IssuerKeys {
             web: WebClient::with_proxies(),
             file,
             known: Locked::new(Arc::new(stored.map(KnownKeys::of).unwrap_or_default())),
-            fetching: tokio::sync::Mutex::default(),
+            fetching: Arc::default(),
+            stop: CancellationToken::new(),
             problem,
         }
     }
 
     /// Returns the key that a token names. An unknown key is fetched from the issuer.
     pub(super) async fn find(
-        &self,
+        self: &Arc<Self>,
         id: Option<&str>,
         algorithm: Algorithm,
     ) -> Result<DecodingKey, FindKey> {
         let known = self.known();
-        if let Some(key) = known.find(id, algorithm) {
-            // One request fetches newer keys. The others use the known keys meanwhile.
-            if !known.is_fresh()
-                && known.may_ask()
-                && let Ok(_fetching) = self.fetching.try_lock()
-            {
-                self.fetch().await;
-                return self.known().find(id, algorithm).ok_or(FindKey::Unknown);
-            }
+        let found = known.find(id, algorithm);
+        let has_begun = (found.is_none() || !known.is_fresh()) && self.begin_fetch();
+        // One request waits for newer keys. The others use the known keys meanwhile.
+        if let Some(key) = found.filter(|_| !has_begun) {
             return Ok(key);
         }
-        let _fetching = self.fetching.lock().await;
-        if self.known().find(id, algorithm).is_none() && self.known().may_ask() {
-            self.fetch().await;
-        }
+
+        let is_late = timeout(CLIENT_WAITS, self.fetching.lock()).await.is_err();
         let known = self.known();
         match (known.find(id, algorithm), &known.problem) {
             (Some(key), _) => Ok(key),
             (None, Some(why)) => Err(FindKey::Unreachable(why.clone())),
-            (None, _) => Err(FindKey::Unknown),
+            (None, None) if is_late => Err(FindKey::Unreachable(
+                "it has not answered yet: try again in a few seconds".into(),
+            )),
+            (None, None) => Err(FindKey::Unknown),
         }
+    }
+
+    /// Starts a fetch if one is due. It has its own task, so that it outlasts an impatient client.
+    fn begin_fetch(self: &Arc<Self>) -> bool {
+        let turn = Arc::clone(&self.fetching).try_lock_owned();
+        let Some(turn) = turn.ok().filter(|_| self.known().may_ask()) else {
+            return false;
+        };
+
+        let keys = Arc::clone(self);
+        spawn(async move {
+            keys.stop.run_until_cancelled(keys.fetch()).await;
+            drop(turn);
+        });
+        true
     }
 
     fn known(&self) -> Arc<KnownKeys> {
@@ -169,8 +189,8 @@ impl IssuerKeys {
     }
 
     async fn fetch(&self) {
+        let fetched = self.ask().await;
         let asked = Instant::now();
-        let fetched = self.ask(asked + PATIENCE).await;
         let before = self.known();
         let known = match fetched {
             Ok(set) => {
@@ -205,14 +225,14 @@ impl IssuerKeys {
         };
 
         // Users wait for these keys, so a hanging disk must not hold them up for long.
-        let written = timeout(PATIENCE, blocking(move || file.write(&text?))).await;
+        let written = timeout(STORED_WITHIN, blocking(move || file.write(&text?))).await;
         if let Ok(Ok(Err(error)) | Err(error)) = written {
             tracing::warn!(%error, "the keys of an identity provider were not stored");
         }
     }
 
-    async fn ask(&self, deadline: Instant) -> Result<StoredKeySet, String> {
-        let found: Discovered = self.get(&self.discovery, deadline).await?;
+    async fn ask(&self) -> Result<StoredKeySet, String> {
+        let found: Discovered = self.get(&self.discovery).await?;
         if found.issuer.contains("{tenantid}") {
             return Err("this address is for all tenants: use that of a single tenant, https://login.microsoftonline.com/TENANT-ID/v2.0".into());
         }
@@ -230,7 +250,7 @@ impl IssuerKeys {
         let url = url
             .filter(is_as_private)
             .ok_or("the address of its keys (`jwks_uri`) is missing or not secure")?;
-        let set: KeySet = self.get(&url, deadline).await?;
+        let set: KeySet = self.get(&url).await?;
         Ok(StoredKeySet {
             issuer: found.issuer,
             fetched_ms: wall_clock::now_ms(),
@@ -238,7 +258,7 @@ impl IssuerKeys {
         })
     }
 
-    async fn get<T: DeserializeOwned>(&self, url: &Uri, deadline: Instant) -> Result<T, String> {
+    async fn get<T: DeserializeOwned>(&self, url: &Uri) -> Result<T, String> {
         let place = url.path_and_query().map_or("/", |place| place.as_str());
         let host = url.authority().map_or("", |host| host.as_str());
         let request = Request::builder()
@@ -250,7 +270,11 @@ impl IssuerKeys {
             .map_err(|error| error.to_string())?;
         let answer = self
             .web
-            .ask((url, request), deadline, ANSWER_BYTES_MAX)
+            .ask(
+                (url, request),
+                Instant::now() + ANSWERS_WITHIN,
+                ANSWER_BYTES_MAX,
+            )
             .await;
         let answer = answer.map_err(|error| match error {
             FailAsk::Unreached(why) | FailAsk::Unanswered(why) => why,

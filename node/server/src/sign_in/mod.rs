@@ -25,6 +25,7 @@ use meshwork_node::internals::fleet::{JoinedProjects, ProjectUser};
 use meshwork_store::encryption::DataFiles;
 use meshwork_sync::TokenRecord;
 use serde_json::{Map, Value};
+use tokio_util::sync::DropGuard;
 pub use trial::TrialIssuer;
 
 use super::failure::{DoorFailure, FailureClass};
@@ -33,7 +34,8 @@ use super::failure::{DoorFailure, FailureClass};
 #[derive(Debug)]
 pub(super) struct SignIn {
     config: SignInConfig,
-    keys: IssuerKeys,
+    keys: Arc<IssuerKeys>,
+    _ends_fetch: DropGuard,
 }
 
 type JwtClaims = Map<String, Value>;
@@ -54,8 +56,12 @@ impl SignIn {
         problem: Arc<IssuerProblem>,
     ) -> Self {
         choose_cryptography();
-        let keys = IssuerKeys::new(&config, folder, problem);
-        Self { config, keys }
+        let keys = Arc::new(IssuerKeys::new(&config, folder, problem));
+        Self {
+            config,
+            _ends_fetch: keys.stop.clone().drop_guard(),
+            keys,
+        }
     }
 
     /// Checks a token that looks like one of an identity provider, and returns its access.

@@ -3,10 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{Request, State};
+use axum::middleware::map_request;
 use axum::response::Json;
 use axum::routing::get;
 use jsonwebtoken::jwk::Jwk;
@@ -59,6 +60,10 @@ impl IssuerKey {
 
 impl Issuer {
     async fn open(keys: &[&IssuerKey]) -> Self {
+        Self::answering_after(Duration::ZERO, keys).await
+    }
+
+    async fn answering_after(delay: Duration, keys: &[&IssuerKey]) -> Self {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let issuer = Self {
             address: listener.local_addr().unwrap(),
@@ -80,6 +85,10 @@ impl Issuer {
         let routes = Router::new()
             .route("/.well-known/openid-configuration", get(discovery))
             .route("/keys", get(keys))
+            .layer(map_request(move |request: Request| async move {
+                tokio::time::sleep(delay).await;
+                request
+            }))
             .with_state(issuer.clone());
         tokio::spawn(async move { axum::serve(listener, routes).await });
         issuer
@@ -233,6 +242,38 @@ async fn new_keys_are_asked_for_at_most_once_a_minute() {
     names(&apps, &token).await.good();
     apps.stop().await;
     home.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn a_slow_provider_is_asked_once_and_a_silent_one_holds_up_no_request() {
+    let key = IssuerKey::make("a", Algorithm::ES256);
+    let statuses = async |delay_s| {
+        let home = Home::open().await;
+        let issuer = Issuer::answering_after(Duration::from_secs(delay_s), &[&key]).await;
+        let apps = open_apps(&home, &issuer.url());
+        let token = key.sign(&issuer.claims(&json!({})));
+        let ask = async || {
+            send(&apps, "GET", "/v1/names?prefix=notes/", &token)
+                .await
+                .status
+        };
+
+        let first = futures::future::join_all((0..20).map(|_| ask())).await;
+        let later = ask().await;
+        apps.stop().await;
+        home.close().await;
+        (first, later, issuer.asked.load(Ordering::Relaxed))
+    };
+
+    let (slow, slower, silent) = tokio::join!(statuses(3), statuses(7), statuses(3_600));
+    assert_eq!(slow, (vec![200; 20], 200, 1));
+    assert_eq!(
+        (slower.1, slower.2),
+        (200, 1),
+        "the fetch outlasts its clients"
+    );
+    assert_eq!(silent, (vec![503; 20], 503, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
