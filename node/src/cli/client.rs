@@ -64,6 +64,9 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for WithJson<T> {
 
 /// The longest silence in large transfers, such as backups.
 const LONG: Duration = Duration::from_hours(1);
+/// The silence of a stream after which the client checks whether the node is frozen. A node sends
+/// a comment every 15 s.
+const STREAM_SILENCE: Duration = Duration::from_secs(20);
 /// The maximum size of an answer that is read into memory.
 const ANSWER_BYTES_MAX: u64 = 256 << 20;
 /// Longer bodies are announced first (`Expect: 100-continue`), so that the node can refuse the
@@ -122,24 +125,29 @@ impl NodeClient {
         self.exchange(Method::POST, &path.into(), body)
     }
 
-    /// Opens a stream of any length, such as one of server-sent events.
+    /// Opens a stream of any length, such as one of server-sent events. A read fails if the node
+    /// freezes.
     pub(crate) fn stream(&self, path: impl Into<ApiPath>) -> Result<BodyReader<'static>, Failure> {
         open_stream(
             &self.agent,
             self.request(Method::GET, &path.into()).body(()),
+            STREAM_SILENCE,
         )
     }
 
     /// Opens a stream by which the node grants something, such as a lock, for as long as the stream
-    /// is open. It uses a connection of its own, which is returned with it.
+    /// is open. It uses a connection of its own, which is returned with it. A frozen node ends the
+    /// stream, but not before the `ttl` of the grant.
     pub(crate) fn hold(
         &self,
         path: impl Into<ApiPath>,
         body: &[u8],
+        ttl: Option<Duration>,
     ) -> Result<(Option<TcpStream>, BodyReader<'static>), Failure> {
         let dialler = Dialler::default();
         let agent = dialler.agent(config());
-        let stream = open_stream(&agent, self.request(Method::POST, &path.into()).body(body))?;
+        let request = self.request(Method::POST, &path.into()).body(body);
+        let stream = open_stream(&agent, request, STREAM_SILENCE.max(ttl.unwrap_or_default()))?;
         Ok((dialler.take(), stream))
     }
 
@@ -240,8 +248,12 @@ fn config() -> Config {
 fn open_stream(
     agent: &Agent,
     request: Result<Request<impl AsSendBody>, ureq::http::Error>,
+    silence: Duration,
 ) -> Result<BodyReader<'static>, Failure> {
-    Ok(accepted(agent.run(request?))?.into_reader())
+    let request = agent
+        .configure_request(request?)
+        .timeout_per_read(Some(silence));
+    Ok(accepted(agent.run(request.build()))?.into_reader())
 }
 
 /// Returns the body of an answer, unless the node refused the request.

@@ -108,7 +108,9 @@ fn follow(folder: &Path, args: &ElectArgs) -> Result<ExitCode, Failure> {
         let path = ApiPath::of("strong/elections", &args.office);
         match NodeClient::open(folder).and_then(|door| door.stream(path)) {
             Ok(stream) => {
-                tell_changes(Events::new(stream), &mut shown, args)?;
+                let mut events = Events::new(stream);
+                tell_changes(&mut events, &mut shown, args)?;
+                events.check_frozen()?;
                 retries_until = uptime() + args.ttl;
             }
             Err(failure) if may_pass(&failure) && uptime() < retries_until => {}

@@ -36,13 +36,33 @@ impl Frame {
 /// Iterates over the frames of a stream. An incomplete frame at its end is dropped.
 pub(crate) struct Events<R> {
     lines: BufReader<R>,
+    is_frozen: bool,
 }
 
 impl<R: Read> Events<R> {
     pub(crate) fn new(stream: R) -> Self {
         Self {
             lines: BufReader::new(stream),
+            is_frozen: false,
         }
+    }
+
+    /// Fails if the stream has ended because its node is frozen.
+    pub(crate) fn check_frozen(&self) -> Result<(), Failure> {
+        if !self.is_frozen {
+            return Ok(());
+        }
+        Err(Failure::new(
+            Exit::Unavailable,
+            "the node does not answer, so later changes are missing",
+        )
+        .hint("it is frozen or overloaded: restart it, or use another member"))
+    }
+
+    /// Returns the reason why the stream has ended.
+    pub(crate) fn end(&self) -> Failure {
+        let frozen = self.check_frozen().err();
+        frozen.unwrap_or_else(|| Failure::new(Exit::NoNode, "the node stopped"))
     }
 }
 
@@ -54,9 +74,14 @@ impl<R: Read> Iterator for Events<R> {
         loop {
             let mut line = String::new();
             let mut bounded = self.lines.by_ref().take(LINE_BYTES_MAX);
-            if bounded.read_line(&mut line).ok()? == 0 {
-                return None;
+            match bounded.read_line(&mut line).map_err(ureq::Error::from) {
+                Ok(1..) => {}
+                ended => {
+                    self.is_frozen = matches!(ended, Err(ureq::Error::Timeout(_)));
+                    return None;
+                }
             }
+
             let line = line.trim_end();
             if line.is_empty() {
                 return Some(frame);

@@ -113,7 +113,7 @@ impl LockStream {
 
     /// Reads the address and the token of the node anew, because a restart may change them.
     fn open(&self, path: ApiPath) -> Result<(Option<TcpStream>, LockEvents), Failure> {
-        let (line, stream) = NodeClient::open(&self.folder)?.hold(path, b"")?;
+        let (line, stream) = NodeClient::open(&self.folder)?.hold(path, b"", Some(self.ttl))?;
         Ok((line, Events::new(stream)))
     }
 }

@@ -12,7 +12,7 @@ use ureq::http::Method;
 use super::api_path::ApiPath;
 use super::client::{NodeClient, WithJson};
 use super::events::Events;
-use super::exit::{Exit, Failure};
+use super::exit::Failure;
 use super::key::{Reach, prefix_bytes};
 use super::until::StaysUntil;
 use super::{input, output};
@@ -133,16 +133,17 @@ impl EntryPrinter<'_> {
         // The watch begins first, so that it reports each entry that the read does not have.
         let entries = prefix_bytes(&EntryId::prefix_of(&self.args.stream));
         let path = ApiPath::from("watch").with("prefix", entries);
-        let changes = Events::new(self.door.stream(path)?);
+        let mut changes = Events::new(self.door.stream(path)?);
         self.catch_up(Reported::Always)?;
-        for frame in changes {
+        for frame in &mut changes {
             match frame.event.as_str() {
                 "changed" | "missed" => self.catch_up(Reported::AfterEntries)?,
                 "failed" => return Err(frame.failure()),
                 _ => {}
             }
         }
-        Err(Failure::new(Exit::NoNode, "the node stopped")
+        Err(changes
+            .end()
             .hint(format!("continue later: --from {}", self.cursor)))
     }
 

@@ -137,10 +137,10 @@ fn follow(
         .with("parameters", Json::from(parameters).to_string())
         .with_some("typed", args.typed.then_some("true"))
         .within(args.timeout);
-    let stream = door.stream(path)?;
+    let mut events = Events::new(door.stream(path)?);
     output::person("Ctrl-C ends");
     let mut answer = None;
-    for frame in Events::new(stream) {
+    for frame in &mut events {
         match frame.event.as_str() {
             "rows" | "changed" if args.json => output::json_text(&frame.data)?,
             "rows" | "changed" => {
@@ -159,7 +159,7 @@ fn follow(
             _ => {}
         }
     }
-    Err(Failure::new(Exit::NoNode, "the node stopped"))
+    Err(events.end())
 }
 
 /// Returns the answer after an event, or `None` if the event does not belong to the last answer.

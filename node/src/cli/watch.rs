@@ -1,5 +1,6 @@
 //! `meshwork watch`: prints changes as they arrive.
 
+use std::panic::resume_unwind;
 use std::path::Path;
 use std::sync::mpsc;
 use std::thread;
@@ -65,26 +66,28 @@ pub(crate) fn run(folder: &Path, args: &WatchArgs) -> Result<(), Failure> {
         .with("prefix", prefix_bytes(&only.listed()))
         .with_some("values", args.from.as_ref().map(|_| "1"))
         .with_some("from", args.from.as_ref());
-    let stream = door.stream(path.clone())?;
+    let mut stream = Events::new(door.stream(path.clone())?);
     output::note(format_args!(
         "watching {}; Ctrl-C ends",
         output::one_line(&only.to_string())
     ));
     note_missing(&door, only, args);
     if args.from.is_some() {
-        follow(&door, Events::new(stream), only, args)?;
+        follow(&door, &mut stream, only, args)?;
+        stream.check_frozen()?;
+
         // The stream also ends when its namespace becomes strong. The node then refuses a new one.
         let refusal = door
             .stream(path)
             .err()
             .filter(|it| it.exit == Exit::Refused);
-        return Err(refusal.unwrap_or_else(|| Failure::new(Exit::NoNode, "the node stopped")));
+        return Err(refusal.unwrap_or_else(|| stream.end()));
     }
     let (sender, events) = mpsc::sync_channel(READS_AT_ONCE);
-    thread::spawn(move || {
-        Events::new(stream)
-            .filter_map(|frame| event(&frame))
-            .try_for_each(|it| sender.send(it))
+    let reader = thread::spawn(move || {
+        let mut events = stream.by_ref().filter_map(|frame| event(&frame));
+        drop(events.try_for_each(|it| sender.send(it)));
+        stream.end()
     });
     for first in &events {
         let mut keys = Vec::new();
@@ -102,7 +105,7 @@ pub(crate) fn run(folder: &Path, args: &WatchArgs) -> Result<(), Failure> {
         }
         changed(&door, &keys, None, args)?;
     }
-    Err(Failure::new(Exit::NoNode, "the node stopped"))
+    Err(reader.join().unwrap_or_else(|panic| resume_unwind(panic)))
 }
 
 /// The number of changed keys that share a round trip to their replicas.

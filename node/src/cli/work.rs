@@ -117,14 +117,15 @@ impl WorkLines {
         body: &[u8],
         listen: impl FnOnce(BodyReader<'static>) + Send + 'static,
     ) -> Result<Option<WorkLine>, Failure> {
-        let opened = NodeClient::open(folder).and_then(|door| Ok((door.hold(path, body)?, door)));
+        let opened =
+            NodeClient::open(folder).and_then(|door| Ok((door.hold(path, body, None)?, door)));
         let ((line, stream), door) = match opened {
             Ok(opened) => opened,
             // At the first attempt, the user may have made a mistake.
             Err(failure) if !self.has_worked || !is_passing(&failure) => return Err(failure),
             Err(Failure { message, .. }) => {
                 if !std::mem::replace(&mut self.was_told, true) {
-                    output::person(format_args!("{message}; retrying, Ctrl-C cancels"));
+                    output::note(format_args!("{message}; retrying, Ctrl-C cancels"));
                 }
                 return Ok(None);
             }

@@ -1,14 +1,15 @@
-//! Tests nodes with a part that hangs: a frozen file system, and a log without a reader.
+//! Tests nodes with a part that hangs: a frozen file system or process, and a log without a reader.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use serde_json::Value as Json;
 
-use crate::site::{Site, eventually, kill};
+use crate::site::{Site, eventually, kill, within};
 
 /// Returns the status and the body of an answer of the local API.
 pub(crate) fn get(site: &Site, path: &str) -> (u16, Json) {
@@ -157,4 +158,54 @@ fn a_node_works_and_stops_while_its_log_has_no_reader() {
     site.until_shown(&["status"], "HANGING: the reader of the log");
     kill("-TERM", &node.id().to_string());
     assert!(node.wait().unwrap().success());
+}
+
+#[test]
+#[ignore = "long"]
+fn each_stream_of_the_command_line_ends_or_warns_when_its_node_freezes() {
+    let site = Site::voter();
+    site.ok(&["put", "conf/x", "1"]);
+    site.ok(&["log", "append", "events/a", "1"]);
+    site.ok(&["view", "create", "conf"]);
+    site.ok(&["namespace", "create", "svc", "--strong"]);
+    site.ok(&["queue", "push", "mail", "job"]);
+
+    // Each command has a text that shows its open stream, and ends or not.
+    let commands = [
+        ("watch conf/", "watching", true),
+        ("watch conf/ --from now", "up to date", true),
+        ("elect svc/primary --follow", "has no leader", true),
+        (
+            "query conf --live SELECT(count(*))FROM(conf)",
+            "count",
+            true,
+        ),
+        ("log read events/a --follow", "--from", true),
+        (
+            "log consume events/ --as readers/a --follow -- cat",
+            "events/a",
+            false,
+        ),
+        ("queue work mail -- cat", "job", false),
+    ];
+    let printed = |at: usize| fs::read_to_string(site.path(&at.to_string())).unwrap();
+    let mut children = Vec::new();
+    for (at, (words, opened, _)) in commands.iter().enumerate() {
+        let file = File::create(site.path(&at.to_string())).unwrap();
+        let mut command = site.command(&Vec::from_iter(words.split(' ')));
+        command.stdout(file.try_clone().unwrap()).stderr(file);
+        children.push(command.spawn().unwrap());
+        eventually(words, || printed(at).contains(opened).then_some(()));
+    }
+
+    site.signal("-STOP");
+    for (at, ((words, _, ends), mut child)) in commands.into_iter().zip(children).enumerate() {
+        let has_warned = || printed(at).contains("the node does not answer");
+        within(Duration::from_mins(3), words, || has_warned().then_some(()));
+        if !ends {
+            child.kill().unwrap();
+        }
+        assert_eq!(child.wait().unwrap().code(), ends.then_some(5), "{words}");
+    }
+    site.signal("-CONT");
 }
