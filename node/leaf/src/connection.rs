@@ -13,6 +13,7 @@ use mio::Poll;
 
 use crate::channel::{ANCHORED_FROM, Channel, HEARTBEAT_S, random};
 use crate::dial::HANDSHAKE_TIMEOUT;
+use crate::error::LeafError;
 use crate::packing::unpack;
 use crate::proxy::Proxy;
 use crate::scout::Scout;
@@ -330,7 +331,12 @@ fn next_request(state: &mut State, now_ms: u64) -> Result<Option<Vec<u8>>, Broke
 
 fn handle_message(state: &mut State, from: Serving, message: Vec<u8>) -> Result<(), Broken> {
     let (message, clocks) = (unpack(message).ok_or(LinkEnd::Malformed)?, state.clocks());
-    let State { core, device, .. } = state;
+    let State {
+        core,
+        device,
+        contact,
+        ..
+    } = state;
     if let Some(answer) = FileAnswer::decode(&message) {
         return Ok(device.uploads.handle_answer(clocks.now_ms, answer)?);
     }
@@ -348,7 +354,12 @@ fn handle_message(state: &mut State, from: Serving, message: Vec<u8>) -> Result<
         guard.handle_notice(readings, notice);
         Ok(())
     } else {
-        let message = decode(&message).ok_or(LinkEnd::Malformed)?;
+        let bytes = &message;
+        let message = decode(bytes).ok_or(LinkEnd::Malformed)?;
+        if matches!(message, ToLeaf::Compared { .. }) {
+            note_comparison(contact, bytes);
+        }
+
         let known = matches!(message, ToLeaf::Outcomes(_)).then(|| core.replica.refused().len());
         let handled = guard.handle_message(core, readings, clocks.now_ms, message);
         known.inspect(|it| report_refusals(core, *it));
@@ -359,6 +370,15 @@ fn handle_message(state: &mut State, from: Serving, message: Vec<u8>) -> Result<
     // A leaf with a full disk keeps syncing, and its status names the problem.
     drop(state.save());
     Ok(handled?)
+}
+
+/// Reads the mark behind the end of a comparison, with which a member reports too many keys.
+fn note_comparison(contact: &mut Contact, message: &[u8]) {
+    let is_marked = matches!(decode::<(ToLeaf, bool)>(message), Some((_, true)));
+    if is_marked && !contact.has_too_many_keys {
+        tracing::warn!(reason = %LeafError::TooManyKeys, "the leaf cannot catch up");
+    }
+    contact.has_too_many_keys = is_marked;
 }
 
 /// Logs the refused changes that follow the `known` ones.

@@ -109,8 +109,11 @@ pub enum LeafError {
     /// 64 other logs have waiting readings.
     #[error("at most {LOGS_MAX} logs can have waiting readings: put the subject into the reading")]
     TooManyLogs,
-    /// The leaf has 200,000 keys, and could not sync a further one.
-    #[error("a leaf can have at most {KEYS_MAX} keys: delete some, or append readings to a log")]
+    /// The leaf has 200,000 keys, and could not sync a further one. From a sync: its grants cover
+    /// more keys, so it has delivered its changes, but cannot catch up.
+    #[error(
+        "a leaf can sync at most {KEYS_MAX} keys: delete some, grant fewer, or append readings to a log"
+    )]
     TooManyKeys,
     /// The mesh has no file under this key.
     #[error("{0} is no file: store it with `meshwork files put`")]

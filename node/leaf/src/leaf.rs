@@ -133,8 +133,8 @@ impl Leaf {
     ///
     /// # Errors
     /// [`LeafError::NotSynced`] after the timeout, or [`LeafError::Denied`]. After a sync:
-    /// [`LeafError::Damaged`], [`LeafError::Refused`], [`LeafError::Blocked`],
-    /// [`LeafError::Oversized`], [`LeafError::RefusedLog`], or [`LeafError::RefusedUpload`].
+    /// [`LeafError::TooManyKeys`], [`LeafError::Damaged`], [`LeafError::Refused`],
+    /// [`LeafError::Blocked`], [`LeafError::Oversized`], [`LeafError::RefusedLog`], or [`LeafError::RefusedUpload`].
     pub fn sync(&self, timeout: Duration) -> Result<(), LeafError> {
         let mut state = self.shared.lock();
         let last = state.core.replica.waiting().next_back();
@@ -144,11 +144,13 @@ impl Leaf {
         state.core.retry_blocked();
         state.contact.callers += 1;
         let denial = state.contact.denial.take();
+        state.contact.has_too_many_keys = false;
         drop(state);
         self.shared.wake();
         let is_synced = |it: &State| {
             let is_waiting = last.is_some_and(|last| it.core.replica.is_waiting_up_to(last));
-            it.core.is_current() && (!is_waiting || it.core.is_stuck())
+            let is_compared = it.core.is_current() || it.contact.has_too_many_keys;
+            is_compared && (!is_waiting || it.core.is_stuck())
         };
         let has_sent = |it: &State| it.device.readings.has_sent(&ends);
         let mut state = self.shared.wait(timeout, |it| {
@@ -172,6 +174,7 @@ impl Leaf {
             _ if let Some(key) = state.device.uploads.awaited(uploads_end) => {
                 Err(LeafError::NotSynced(state.upload_delay(key)))
             }
+            _ if state.contact.has_too_many_keys => Err(LeafError::TooManyKeys),
             _ if let Some(copy) = state.device.uploads.damaged.take() => {
                 Err(LeafError::Damaged(copy))
             }
@@ -230,6 +233,11 @@ impl Leaf {
             problem: contact
                 .store_problem
                 .clone()
+                .or_else(|| {
+                    contact
+                        .has_too_many_keys
+                        .then(|| LeafError::TooManyKeys.to_string())
+                })
                 .or_else(|| contact.problem.clone()),
             damaged: store
                 .as_ref()

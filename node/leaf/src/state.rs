@@ -58,6 +58,8 @@ pub(crate) struct Contact {
     pub(crate) store_problem: Option<String>,
     /// The answer of the members after all of them were tried.
     pub(crate) denial: Option<Denial>,
+    /// Whether the last comparison has failed, because the grants cover too many keys.
+    pub(crate) has_too_many_keys: bool,
     /// The number of callers that wait for a sync. They shorten the pause between attempts.
     pub(crate) callers: usize,
     pub(crate) outage: Outage,

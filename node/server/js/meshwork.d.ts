@@ -837,6 +837,7 @@ export class Replica extends Store<ReplicaState> {
     stateOf(key: Input): "pending" | "saved" | "refused" | "stored";
     /**
      * Waits until all earlier changes are saved, refused or blocked, and the replica has those of its node.
+     * Fails with `too_many_keys` after these changes if the replica cannot catch up.
      */
     synced({ signal }?: {
         signal?: AbortSignal;
@@ -899,7 +900,7 @@ export type ReplicaOptions = {
 export type ReplicaState = {
     connection: Connection | "closed";
     /**
-     * The reason why the replica is not online.
+     * The reason why the replica is not online, or cannot catch up.
      */
     error?: MeshworkError | undefined;
     /**
@@ -1421,7 +1422,8 @@ export class SignIn {
      */
     prefix(pattern: string): string;
     /**
-     * Begins a sign-in, and returns the address of the provider's page for it.
+     * Begins a sign-in, and returns the address of the provider's page for it. After a sign-out, that
+     * page asks for the password, even if the provider still has a session.
      */
     begin(): Promise<string>;
     /**
@@ -1436,7 +1438,10 @@ export class SignIn {
     token: ({ rejected }?: {
         rejected?: string;
     }) => Promise<string | undefined>;
-    /** Forgets the tokens, and asks the provider to revoke the refresh token if it is reachable. */
+    /**
+     * Forgets the tokens, and asks the provider to revoke the refresh token if it is reachable. The
+     * next sign-in needs a new login.
+     */
     signOut(): Promise<void>;
     #private;
 }

@@ -32,13 +32,14 @@ export function showSyncState(mesh) {
 }
 
 /** @param {ReplicaState} state */
-function describe({ connection, upToDate, changes, blocked, storageError }) {
+function describe({ connection, error, upToDate, changes, blocked, storageError }) {
   const count = changes.filter(change => change.state === 'stored').length;
   const unsent = count ? ` (${count} unsent)` : '';
 
   if (connection === 'closed') return 'Closed: reload the page';
   if (storageError) return storageError.message;
   if (connection === 'unauthorized') return `Not signed in${unsent}`;
+  if (error?.code === 'too_many_keys') return `Too many records for this device${unsent}`;
   if (connection === 'offline') return `Offline${unsent}`;
   // At a full account or server, the changes wait and arrive by themselves when there is room.
   if (blocked) return `${blocked.message}${unsent}`;

@@ -41,6 +41,12 @@ fn replicas_keep_records_and_transactions() {
 
 #[test]
 #[ignore = "long"]
+fn a_replica_names_its_limit_of_keys() {
+    run_tests(&["many-keys"], None);
+}
+
+#[test]
+#[ignore = "long"]
 fn replicas_share_texts_and_files() {
     run_tests(
         &["text", "folder", "files", "sign-in", "sharing", "locks"],

@@ -528,8 +528,13 @@ impl LeafCore {
         }
         let symbols = link.symbols.take()?;
         link.asked = Some(Request::Compare);
-        let ids = versions(&self.replica).map(|(_, id)| id).take(KEYS_MAX);
-        Some(ToMember::Compare(Summary::new(ids.collect(), symbols)))
+        let mut all = versions(&self.replica);
+        let ids = all.by_ref().take(KEYS_MAX).map(|(_, id)| id).collect();
+        // The summary omits the further keys, so only a request finds their deletion.
+        if symbols == FIRST_SYMBOLS {
+            link.wanted.extend(all.map(|(key, _)| key.clone()));
+        }
+        Some(ToMember::Compare(Summary::new(ids, symbols)))
     }
 }
 

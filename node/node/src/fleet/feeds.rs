@@ -86,6 +86,13 @@ struct VersionIndex {
 
 pub(super) type Versions = BTreeMap<Key, Arc<Update>>;
 
+/// The reason why an index lacks keys. The later variant is the more lasting one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum IndexGap {
+    Unreachable,
+    TooManyKeys,
+}
+
 /// The changes that a session has yet to send.
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
@@ -288,12 +295,12 @@ impl LeafHub {
         })
     }
 
-    /// Adds the versions under a subscribed prefix, and returns whether these are all.
+    /// Adds the versions under a subscribed prefix, and returns the reason if some are missing.
     pub(super) async fn versions(
         &self,
         prefix: &Prefix,
         all: &mut BTreeMap<u64, Arc<Update>>,
-    ) -> bool {
+    ) -> Option<IndexGap> {
         let index = self
             .feeds
             .lock()
@@ -302,9 +309,12 @@ impl LeafHub {
             .map(|it| Arc::clone(it.index.get_or_insert_default()));
         let index = index.unwrap_or_default();
         let mut is_complete = index.is_complete.lock().await;
+        let mut gap = None;
         if !*is_complete {
-            *is_complete = self.build(prefix, &index).await.is_some();
+            gap = self.build(prefix, &index).await.err();
+            *is_complete = gap.is_none();
         }
+
         let mut versions = index.versions.lock();
         versions.retain(|_, it| it.id.is_some());
         all.extend(
@@ -312,10 +322,10 @@ impl LeafHub {
                 .values()
                 .filter_map(|it| Some((it.id?, Arc::clone(it)))),
         );
-        *is_complete
+        gap.max((all.len() > KEYS_MAX).then_some(IndexGap::TooManyKeys))
     }
 
-    async fn build(&self, prefix: &Prefix, index: &VersionIndex) -> Option<()> {
+    async fn build(&self, prefix: &Prefix, index: &VersionIndex) -> Result<(), IndexGap> {
         let mut names = Names::new(
             self.mesh.clone(),
             &prefix.namespace,
@@ -323,8 +333,9 @@ impl LeafHub {
             Options::default(),
         );
         let mut keys = Vec::new();
-        while let Some(key) = names.next().await.ok()? {
-            (keys.len() < KEYS_MAX).then(|| keys.push(key))?;
+        while let Some(key) = names.next().await.or(Err(IndexGap::Unreachable))? {
+            (keys.len() < KEYS_MAX).ok_or(IndexGap::TooManyKeys)?;
+            keys.push(key);
         }
         let inline = AtomicUsize::new(0);
         stream::iter(keys)
@@ -338,7 +349,7 @@ impl LeafHub {
                 index.versions.lock().entry(key).or_insert(update);
             })
             .await;
-        (names.missing() == 0).then_some(())
+        (names.missing() == 0).ok_or(IndexGap::Unreachable)
     }
 
     /// Frees the index of a prefix, unless several leaves share it.

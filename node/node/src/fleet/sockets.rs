@@ -269,7 +269,16 @@ fn next_message(session: &mut LeafSession) -> Option<Vec<u8>> {
         return Some(notice.encode());
     }
     let for_device = session.poll_device_message().map(encode_for_device);
-    for_device.or_else(|| session.poll_message().map(|it| encode(&it)))
+    for_device.or_else(|| {
+        let message = session.poll_message()?;
+        // The mark follows the message, where a leaf before release 0.5.0 skips it.
+        let is_marked = session.has_too_many_keys && matches!(message, ToLeaf::Compared { .. });
+        Some(if is_marked {
+            encode(&(message, true))
+        } else {
+            encode(&message)
+        })
+    })
 }
 
 /// The capabilities follow the terms, where a leaf of release 0.3.0 skips them.

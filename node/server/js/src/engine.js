@@ -50,6 +50,8 @@ export class Engine {
   revision = 0;
   /** @type {MeshworkError | undefined} */
   ended;
+  /** @type {MeshworkError | undefined} The limit that keeps the replica from catching up. Uploads go on. */
+  #limit;
   /** @type {Promise<unknown>} */
   #steps = Promise.resolve();
   /** Whether the function of a transaction is running. */
@@ -101,6 +103,10 @@ export class Engine {
     this.socket = new ReplicaSocket(transport, urls, {
       hello: token => this.step(() => this.#hello(token)),
       learnMisfit: misfit => this.rules.noteReason(misfit),
+      learnLimit: error => {
+        this.#limit = error;
+        if (!this.ended) state.update({ error });
+      },
       // With a full storage, the rules apply until the next reload.
       learnRules: rules => this.step(() => this.commit(() => rules === this.rules.text ? undefined : { records: [], facts: { ...this.facts, rules } })).catch(() => this.rules.adopt(rules)),
       receive: message => {
@@ -117,7 +123,9 @@ export class Engine {
           this.#due.clock = true;
           this.core.call('disconnected');
         }
-        state.update({ connection, error, upToDate: false, caughtUp: false });
+        // Beyond the limit, the core ends its connection to compare again, and blames the node.
+        const reason = !error || error.code === 'unavailable' ? this.#limit ?? error : error;
+        state.update({ connection, error: reason, upToDate: false, caughtUp: false });
       },
     });
     if (this.log.factory) this.#followTabs(transport);
@@ -549,6 +557,10 @@ export class Engine {
     const prefixes = sync.grants.map((/** @type {any} */ { prefix }) => textOf(prefix));
     if (state.current.grants.some(({ prefix }) => !prefixes.includes(textOf(prefix)))) this.log.outdate(Infinity);
     if (state.current.error?.code === 'busy' && events.some((/** @type {any} */ { saved }) => saved)) fields.push(['error', undefined]);
+    if (sync.caughtUp && this.#limit) {
+      if (state.current.error === this.#limit) fields.push(['error', undefined]);
+      this.#limit = undefined;
+    }
     if (changes.touched.size) fields.push(['changes', [...changes.byNumber.values(), ...changes.files.values(), ...changes.unstored]]);
     const touched = [...changes.touched];
     changes.touched.clear();

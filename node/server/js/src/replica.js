@@ -38,7 +38,7 @@ import { Transactions } from './transaction.js';
 /**
  * @typedef {object} ReplicaState
  * @property {Connection | 'closed'} connection
- * @property {MeshworkError | undefined} [error] The reason why the replica is not online.
+ * @property {MeshworkError | undefined} [error] The reason why the replica is not online, or cannot catch up.
  * @property {boolean} caughtUp Whether the replica is online, and has all changes that its node has reported.
  * @property {boolean} upToDate Whether the replica has caught up, and no change waits for room.
  * @property {MeshworkError | undefined} [blocked] The reason why changes wait for room: `over_quota` or `disk_full`.
@@ -254,7 +254,7 @@ export class Replica extends Store {
   #warn({ error, blocked, caughtUp, grants, changes }) {
     const missing = caughtUp ? this.#engine.facts.keep.filter(kept => !grants.some(({ prefix }) => textOf(prefix).startsWith(kept))) : [];
     const problems = missing.map(kept => `the token has no grant for ${kept}, or its namespace is a strong one: create a token with --write ${kept}, or take the prefix of a user from signIn.prefix()`);
-    if (error && ['token', 'origin', 'over_quota'].includes(error.code)) problems.push(error.message);
+    if (error && ['token', 'origin', 'over_quota', 'too_many_keys'].includes(error.code)) problems.push(error.message);
     if (blocked) problems.push(blocked.message);
     const last = changes.at(-1);
     if (last?.error?.code === 'not_granted') problems.push(`a change in ${textOf(last.key).replace(/\/.*/s, '/')} was refused: ${last.error.message}`);
@@ -331,10 +331,13 @@ export class Replica extends Store {
 
   /**
    * Waits until all earlier changes are saved, refused or blocked, and the replica has those of its node.
+   * Fails with `too_many_keys` after these changes if the replica cannot catch up.
    * @param {{ signal?: AbortSignal }} [options]
    * @returns {Promise<void>}
    */
   async synced({ signal } = {}) {
+    // The comparison that begins now may find fewer keys.
+    const outdated = this.current.error;
     await this.#transactions.thenStep(async () => {
       await this.#engine.refresh();
       this.#engine.changes.retryBlocked();
@@ -345,7 +348,9 @@ export class Replica extends Store {
     signal?.addEventListener('abort', abort);
     const unsubscribe = this.subscribe(({ connection, error, caughtUp }) => {
       if (connection === 'closed') reject(error);
-      if (caughtUp && earlier.every(change => change.state !== 'stored' || change.error)) resolve(undefined);
+      if (earlier.some(change => change.state === 'stored' && !change.error)) return;
+      if (caughtUp) resolve(undefined);
+      else if (error?.code === 'too_many_keys' && error !== outdated) reject(error);
     });
     this.remote.reconnect();
     await promise.finally(() => {

@@ -71,6 +71,7 @@ export class ReplicaSocket {
    * @param {(message: Uint8Array) => void} engine.receive
    * @param {(text: string) => void} engine.learnRules
    * @param {(misfit: any) => void} engine.learnMisfit
+   * @param {(error: MeshworkError) => void} engine.learnLimit
    * @param {(connection: Connection, error?: MeshworkError) => void} engine.show
    */
   constructor(transport, urls, engine) {
@@ -155,6 +156,7 @@ export class ReplicaSocket {
         if (misfit) return this.engine.learnMisfit(misfit);
         if (code === 'rights_changed' && this.send) return this.end();
         const error = new MeshworkError(code, message);
+        if (code === 'too_many_keys') return this.engine.learnLimit(error);
         // The node postpones the uploads of this replica, and still sends changes.
         return code === 'busy' && this.send ? this.engine.show('online', error) : this.end(error);
       }

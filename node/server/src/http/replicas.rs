@@ -12,7 +12,7 @@ use axum::response::Response;
 use futures::{SinkExt, StreamExt};
 use meshwork_base::internals::tasks::spawn;
 use meshwork_leaf_core::{
-    Denial, LeafId, MESSAGE_BYTES_MAX, Outcome, ToLeaf, ToMember, decode, encode,
+    Denial, KEYS_MAX, LeafId, MESSAGE_BYTES_MAX, Outcome, ToLeaf, ToMember, decode, encode,
 };
 use meshwork_node::internals::access::{Access, AccessDenied, Authority};
 use meshwork_node::internals::fleet::{LeafHub, LeafSession, ReplicaQuota, pack};
@@ -142,10 +142,8 @@ async fn sync(
             if let ToLeaf::Outcomes(outcomes) = &message {
                 replica.note_outcomes(outcomes, &violations);
             }
-            if matches!(&message, ToLeaf::Outcomes(it) if matches!(it[..], [Outcome::Later { .. }]))
-            {
-                let reason = "too many new replicas use this token or user: the changes stay stored, and are sent later";
-                send(socket, refusal(&DoorFailure::busy(reason))).await?;
+            if let Some(reason) = reason_for(&message, &session) {
+                send(socket, refusal(&reason)).await?;
             }
             match hello.unpacks {
                 true => send_in_pieces(socket, pack(encode(&message))).await?,
@@ -171,6 +169,21 @@ async fn sync(
         };
         handled.map_err(denied)?;
     }
+}
+
+/// Returns the failure that explains a message to the application. The connection stays open.
+fn reason_for(message: &ToLeaf, session: &LeafSession) -> Option<DoorFailure> {
+    if matches!(message, ToLeaf::Outcomes(it) if matches!(it[..], [Outcome::Later { .. }])) {
+        let reason = "too many new replicas use this token or user: the changes stay stored, and are sent later";
+        return Some(DoorFailure::busy(reason));
+    }
+
+    (session.has_too_many_keys && matches!(message, ToLeaf::Compared { .. })).then(|| {
+        let reason = format!(
+            "this replica cannot catch up, because its prefixes have more than {KEYS_MAX} keys: keep narrower prefixes, or delete keys"
+        );
+        DoorFailure::full("too_many_keys", reason)
+    })
 }
 
 async fn receive_hello(socket: &mut ClientSocket) -> Result<ReplicaHello, DoorFailure> {

@@ -16,17 +16,17 @@ use meshwork_crdt::{CausalContext, Object};
 use meshwork_leaf_core::internals::{CopyNotice, encode_short};
 use meshwork_leaf_core::{
     Allowance, Denial, DeviceReport, FIRST_SYMBOLS, Fetched, FileRange, Labels, LeafId,
-    MESSAGE_BYTES_MAX, NoFile, OBJECT_BYTES_MAX, Outcome, ReadingBatch, Refusal, Summary, ToDevice,
-    ToLeaf, ToMember, Update, Upload, WANTS_MAX, decode, encode,
+    MESSAGE_BYTES_MAX, NoFile, OBJECT_BYTES_MAX, Outcome, ReadingBatch, Summary, ToDevice, ToLeaf,
+    ToMember, Update, Upload, WANTS_MAX, decode, encode,
 };
 use meshwork_membership::Time;
 use meshwork_sync::{Grant, Key, Level, Prefix, SchemaViolation};
 use tokio::sync::{Mutex, watch};
 
 use self::gathering::{GatheredParts, next_look};
-use self::terms::Reviewed;
+use self::terms::{Reviewed, make_readable};
 use super::device::{Appender, DeviceLink};
-use super::feeds::{Inbox, LeafHub};
+use super::feeds::{Inbox, IndexGap, LeafHub};
 use super::positions::{Comparison, FeedCursors};
 use super::quotas::ReplicaQuota;
 use super::records::{REVOKED, key_of};
@@ -68,6 +68,8 @@ pub struct LeafSession {
     pub knows_quotas: bool,
     /// Whether a browser can decode the refusal for a full disk.
     pub awaits_room: bool,
+    /// Whether the last comparison has failed, because the leaf may read more keys than it can sync.
+    pub has_too_many_keys: bool,
     blocked: Locked<BlockedWrites>,
     past: VisiblePast,
     /// The comparison on which the positions for a browser build.
@@ -328,6 +330,7 @@ impl LeafSession {
     /// Reviews the terms, because a device that sleeps after its sync has to know the new members by
     /// then. A leaf that only reads has its contact recorded here.
     async fn begin_sync(&mut self) -> Result<(), Denial> {
+        self.has_too_many_keys = false;
         self.heard_ms = self.review().await?.welcome.wall_ms;
         if self.token_grants.is_none() && self.heard_ms >= self.recorded_ms + RECORDED_EVERY_MS {
             self.recorded_ms = self.heard_ms;
@@ -490,10 +493,15 @@ impl LeafSession {
 
     async fn compare(&mut self, summary: &Summary) -> ToLeaf {
         let position = self.position().await;
-        let (mut versions, mut is_complete) = (BTreeMap::new(), true);
+        let (mut versions, mut gap) = (BTreeMap::new(), None);
         for prefix in &self.prefixes {
-            is_complete &= self.hub.versions(prefix, &mut versions).await;
+            gap = gap.max(self.hub.versions(prefix, &mut versions).await);
+            if gap == Some(IndexGap::TooManyKeys) {
+                return self.refuse_comparison();
+            }
         }
+
+        let is_complete = gap.is_none();
         let mut unknown = match summary.difference(&versions.keys().copied().collect()) {
             Ok(differing) => Vec::from_iter(differing),
             Err(symbols) => return ToLeaf::MoreSymbols(symbols),
@@ -519,6 +527,17 @@ impl LeafSession {
         ToLeaf::Compared {
             unknown,
             is_complete,
+        }
+    }
+
+    /// Ends a comparison of too many keys. Uploads and later changes still pass.
+    fn refuse_comparison(&mut self) -> ToLeaf {
+        self.prefixes.iter().for_each(|it| self.hub.release(it));
+        self.report_position(None);
+        self.has_too_many_keys = true;
+        ToLeaf::Compared {
+            unknown: Vec::new(),
+            is_complete: false,
         }
     }
 
@@ -653,22 +672,6 @@ impl LeafSession {
             .await
             .ok()
             .map(drop)
-    }
-}
-
-/// Replaces a refusal that a leaf of release 0.2.0 cannot decode.
-const fn make_readable(outcome: &mut Outcome) {
-    if let Outcome::Refused(reason) = outcome {
-        if matches!(
-            reason,
-            Refusal::ByteQuota | Refusal::KeyQuota | Refusal::ProjectQuota
-        ) {
-            *reason = Refusal::TooLarge;
-        } else if matches!(reason, Refusal::Schema) {
-            *reason = Refusal::Invalid;
-        } else if matches!(reason, Refusal::Expired) {
-            *reason = Refusal::UnknownWrite;
-        }
     }
 }
 

@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use meshwork_base::admission::{TicketId, TicketSecret};
 use meshwork_leaf_core::{
-    Denial, DeviceTerms, Greeting, Hello, Labels, LeafId, TAKES_TRANSACTIONS, ToLeaf, Welcome,
-    bind, encode, expand, prefixes_of, printable,
+    Denial, DeviceTerms, Greeting, Hello, Labels, LeafId, Outcome, Refusal, TAKES_TRANSACTIONS,
+    ToLeaf, Welcome, bind, encode, expand, prefixes_of, printable,
 };
 use meshwork_sync::{Grant, Key, Level};
 
@@ -64,6 +64,7 @@ impl LeafSession {
             violations: Vec::new(),
             knows_quotas: false,
             awaits_room: false,
+            has_too_many_keys: false,
             blocked: Default::default(),
             past: Default::default(),
             compared: None,
@@ -341,5 +342,21 @@ impl LeafSession {
             self.answers.push_back(TAKES_TRANSACTIONS);
         }
         Ok(reviewed)
+    }
+}
+
+/// Replaces a refusal that a leaf of release 0.2.0 cannot decode.
+pub(super) const fn make_readable(outcome: &mut Outcome) {
+    if let Outcome::Refused(reason) = outcome {
+        if matches!(
+            reason,
+            Refusal::ByteQuota | Refusal::KeyQuota | Refusal::ProjectQuota
+        ) {
+            *reason = Refusal::TooLarge;
+        } else if matches!(reason, Refusal::Schema) {
+            *reason = Refusal::Invalid;
+        } else if matches!(reason, Refusal::Expired) {
+            *reason = Refusal::UnknownWrite;
+        }
     }
 }
