@@ -46,6 +46,7 @@ mod local_node;
 mod merge;
 mod message;
 mod neighbours;
+mod one_line;
 mod output;
 mod partitions;
 mod placement;
@@ -122,7 +123,7 @@ pub use policy::settings::{NamespaceSetting, SetNamespace};
 pub use policy::tickets::StoredTicket;
 #[doc(hidden)]
 pub use policy::tokens::SETTLED;
-pub use policy::tokens::{Grant, Right, TokenRecord};
+pub use policy::tokens::{Grant, Right, TokenRecord, WildcardGrant};
 pub use policy::{Administration, Policies};
 pub use quota::error::{OverQuota, QuotaKind};
 pub use quota::weight::FILE_MARK;
@@ -159,6 +160,7 @@ pub mod internals {
     pub use crate::entry_id::entry_origin;
     pub use crate::file_seal::{FILE_VERSION, file_body, sealed_file};
     pub use crate::forgery::{names_future_dot, shows_effect};
+    pub use crate::one_line::one_line;
     pub use crate::planted::{HouseholdBug, NeighbourBug};
     pub use crate::policy::excerpts::{
         RecordExcerpt, RecordHashes, RecordNames, concerns_member, take_changed_records,
@@ -171,6 +173,7 @@ pub mod internals {
     pub use crate::policy::quotas::set_quota;
     pub use crate::policy::restore::{SavedRule, replaces_setting};
     pub use crate::policy::schemas::{store_schema, stored_schemas};
+    pub use crate::policy::tokens::refuse_wildcards;
     pub use crate::policy::visibility::{
         erasures_for, has_partial_list, may_know, partial_members,
     };

@@ -6,10 +6,11 @@ use meshwork_crdt::Object;
 use serde::{Deserialize, Serialize};
 
 use crate::key::Key;
+use crate::one_line::one_line;
 
 /// A value breaks a rule of the schema for its key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error("{key}: {message}")]
+#[error("{key}: {}", one_line(.message))]
 #[non_exhaustive]
 pub struct SchemaViolation {
     /// The key.

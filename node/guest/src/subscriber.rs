@@ -95,6 +95,8 @@ impl Subscriber for Forwarder {
         };
         let prefix = parent.map(|it| it.prefix()).unwrap_or_default();
         let line = format!("{prefix}{}{}", fields.message, fields.others);
+        // The names and keys of users must not forge lines.
+        let line = line.replace('\n', "\\n").replace('\r', "\\r");
 
         let metadata = event.metadata();
         log::emit(*metadata.level(), metadata.target(), line.trim_start());

@@ -29,5 +29,5 @@ pub use meshwork_store::{OpenDataDir, OpenStoreError};
 #[doc(inline)]
 pub use meshwork_sync::{
     AddToken, KeepNamespace, LimitMember, LostPlace, ParseEntryId, PublishError, ReadStore,
-    SchemaViolation, SetNamespace, StoreFailure,
+    SchemaViolation, SetNamespace, StoreFailure, WildcardGrant,
 };

@@ -14,6 +14,7 @@ use meshwork_node::strong::{
 };
 use meshwork_node::{FileError, InviteError, LogError, ManageLeaf, RemoveError, RequestError};
 use meshwork_protocol::{FindMember, SetRole};
+use meshwork_sync::internals::one_line;
 use meshwork_sync::{
     InvalidKey, InvalidLifetime, KeepNamespace, LimitMember, ReadError, SchemaViolation,
     StoreFailure, WriteError,
@@ -70,7 +71,8 @@ impl DoorFailure {
         Self {
             class,
             code,
-            message: message.to_string(),
+            // A message may quote a key or a name, and clients write it into their logs.
+            message: one_line(&message.to_string()).to_string(),
             violation: None,
         }
     }
@@ -357,7 +359,7 @@ impl From<LimitMember> for DoorFailure {
         match error {
             LimitMember::Itself => Self::conflict("itself", error),
             LimitMember::NotAllowed { .. } => Self::not_allowed(error),
-            LimitMember::TooLong => Self::bad("bad_grants", error),
+            LimitMember::TooLong | LimitMember::Wildcard(_) => Self::bad("bad_grants", error),
             LimitMember::Store(error) => error.into(),
             LimitMember::Full | _ => Self::full("too_many", error),
         }
@@ -383,7 +385,7 @@ impl From<InviteError> for DoorFailure {
             InviteError::EarlierRelease => Self::conflict("old_release", error),
             InviteError::Issue(_) => Self::busy(error),
             InviteError::NoAddress => Self::conflict("no_address", error),
-            InviteError::Terms(_) => Self::bad("bad_ticket", error),
+            InviteError::Terms(_) | InviteError::Wildcard(_) => Self::bad("bad_ticket", error),
             InviteError::UnknownTicket => Self::missing("no_ticket", error),
             InviteError::Record(error) => meshwork_node::CreateToken::Refused(error).into(),
             InviteError::Entropy => Self::internal(error),

@@ -1,9 +1,13 @@
 //! The log of the node, on standard error.
 
+use std::fmt;
 use std::io::{self, IsTerminal};
 
 use meshwork_base::internals::tasks::SPAN_TARGET;
+use meshwork_sync::internals::one_line;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 
 use super::exit::{Exit, Failure};
 use super::log_output::LogOutput;
@@ -19,10 +23,18 @@ pub(crate) enum LogForm {
     Json,
 }
 
+/// Escapes the line ends in fields, so that the names and keys of users cannot forge lines.
+struct OneLineFields;
+
+impl<'a> FormatFields<'a> for OneLineFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'a>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        write!(writer, "{}", one_line(&text))
+    }
+}
+
 /// Starts the log for the rest of the process.
-///
-/// The formatter escapes the values of fields, so that names and keys from other members cannot
-/// forge lines.
 pub(crate) fn start(filter: &str, form: LogForm) -> Result<(), Failure> {
     // The program has one node, so its span would only lengthen each line. A later directive of
     // the user replaces this one.
@@ -37,7 +49,7 @@ pub(crate) fn start(filter: &str, form: LogForm) -> Result<(), Failure> {
         .with_writer(|| LogOutput)
         .with_ansi(io::stderr().is_terminal());
     let started = match form {
-        LogForm::Text => format.try_init(),
+        LogForm::Text => format.fmt_fields(OneLineFields).try_init(),
         LogForm::Json => format.json().try_init(),
     };
     started.map_err(|error| Failure::from_error(Exit::Failed, &*error))
@@ -73,4 +85,20 @@ fn released_targets_select_the_modules_of_the_layers() {
     let filter = EnvFilter::try_new(filter).unwrap().to_string();
     assert!(filter.contains("meshwork_server::http=debug"));
     assert!(filter.contains("meshwork_node::start::builder=off"));
+}
+
+#[test]
+fn a_field_starts_no_line() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let format = tracing_subscriber::fmt().fmt_fields(OneLineFields);
+    let subscriber = format.with_writer(file.reopen().unwrap()).finish();
+
+    let name = "zoë\nERROR forged";
+    tracing::subscriber::with_default(subscriber, || tracing::warn!(%name, "refused {name}"));
+
+    let log = std::fs::read_to_string(file.path()).unwrap();
+    assert!(
+        log.ends_with("refused zoë\\nERROR forged name=zoë\\nERROR forged\n"),
+        "{log}"
+    );
 }

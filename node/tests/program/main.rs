@@ -88,6 +88,7 @@ mod strong_copies;
 mod strong_faults;
 mod synced_folders;
 mod traces;
+mod unfit_grants;
 mod vectors;
 mod version;
 mod wakes;

@@ -3,7 +3,7 @@
 use crate::key::Key;
 use crate::message::policy::Policy;
 use crate::policy::token_ends::RECORDS_MAX;
-use crate::policy::tokens::{TOKEN_RECORD, TokenRecord};
+use crate::policy::tokens::{TOKEN_RECORD, TokenRecord, WildcardGrant};
 use crate::policy::{Administration, Policies};
 use crate::request::StoreFailure;
 
@@ -34,6 +34,9 @@ pub enum AddToken {
     /// The disk accepts no writes. Nothing has changed.
     #[error(transparent)]
     Store(#[from] StoreFailure),
+    /// A prefix has a `*`.
+    #[error(transparent)]
+    Wildcard(#[from] WildcardGrant),
 }
 
 impl Policies {

@@ -7,6 +7,7 @@ use meshwork_crdt::Hlc;
 
 use crate::key::{InvalidKey, Key, Prefix};
 use crate::message::policy::{Policy, is_own};
+use crate::one_line::one_line;
 use crate::policy::erasures::{ERASED_IN_PART, ErasureState, Erasures, record_of};
 use crate::policy::token_ends::ERASURES_MAX;
 use crate::policy::{Administration, Policies};
@@ -34,7 +35,7 @@ pub enum RefuseErasure {
         "members with an earlier release have room for {PATHS_MAX_MIXED} erasures: upgrade them"
     )]
     NeedsUpgrade,
-    #[error("it lies below {0}, which is erased")]
+    #[error("it lies below {}, which is erased", one_line(.0))]
     Below(String),
     #[error(transparent)]
     Store(#[from] StoreFailure),

@@ -3,6 +3,7 @@
 
 use crate::key::Prefix;
 use crate::message::policy::Policy;
+use crate::one_line::one_line;
 use crate::policy::erasures::ErasureState;
 use crate::policy::namespaces::OWNER_RECORD;
 use crate::policy::settings::SetNamespace;
@@ -15,7 +16,7 @@ use crate::terms::Terms;
 pub enum RefuseHandover {
     #[error("the project and its new owner are not below the same prefix")]
     Names,
-    #[error("{0} is erased")]
+    #[error("{} is erased", one_line(.0))]
     Erased(String),
     #[error("members before release 0.4.0 know no handovers: upgrade them")]
     NeedsUpgrade,

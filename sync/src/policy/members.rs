@@ -11,7 +11,7 @@ use crate::message::history::HistoryOf;
 use crate::message::policy::{Policy, is_own};
 use crate::message::{Message, RejectMessage};
 use crate::policy::rights::record_of;
-use crate::policy::tokens::{Grant, Right, are_sound};
+use crate::policy::tokens::{Grant, Right, WildcardGrant, are_sound};
 use crate::policy::{Administration, Policies};
 use crate::records;
 use crate::request::StoreFailure;
@@ -47,6 +47,9 @@ pub enum LimitMember {
     /// The disk accepts no writes. Nothing has changed.
     #[error(transparent)]
     Store(#[from] StoreFailure),
+    /// A prefix has a `*`.
+    #[error(transparent)]
+    Wildcard(#[from] WildcardGrant),
 }
 
 impl Policies {

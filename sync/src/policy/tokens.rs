@@ -49,6 +49,36 @@ pub enum Right {
     PartialList,
 }
 
+/// The prefix of a new grant has a `*`, which would match only itself. Nothing has changed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{prefix} has a *, but grants have no wildcards: name the beginning of the keys, such as {}",
+    before_star(.prefix)
+)]
+#[non_exhaustive]
+pub struct WildcardGrant {
+    /// The prefix of the grant.
+    pub prefix: Prefix,
+}
+
+/// Checks grants before they are given. Stored grants keep their literal meaning.
+///
+/// # Errors
+/// [`WildcardGrant`] for the first prefix with a `*`.
+pub fn refuse_wildcards(grants: &[Grant]) -> Result<(), WildcardGrant> {
+    let mut prefixes = grants.iter().flat_map(|it| &it.within);
+    let found = prefixes.find(|it| it.name.contains(&b'*')).cloned();
+    found.map_or(Ok(()), |prefix| Err(WildcardGrant { prefix }))
+}
+
+fn before_star(prefix: &Prefix) -> Prefix {
+    let name = prefix.name.iter().copied().take_while(|it| *it != b'*');
+    Prefix {
+        namespace: prefix.namespace.clone(),
+        name: name.collect(),
+    }
+}
+
 /// The record of a token, which all nodes know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenRecord {

@@ -1,5 +1,7 @@
 //! The refusal of a request that would exceed a quota.
 
+use crate::one_line::one_line;
+
 /// A resource of which each user has a share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -40,7 +42,7 @@ pub enum QuotaKind {
 
 /// A request would exceed a quota. Nothing has changed, and reads and deletions still work.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{owner} has reached its quota of {max} {}", .kind.unit_and_advice())]
+#[error("{} has reached its quota of {max} {}", one_line(.owner), .kind.unit_and_advice())]
 #[non_exhaustive]
 pub struct OverQuota {
     /// The resource.

@@ -12,6 +12,7 @@ use core::time::Duration;
 use meshwork_crdt::{ApplyOp, CausalContext, Dot, Object, Op};
 
 use crate::key::Key;
+use crate::one_line::one_line;
 use crate::quota::error::OverQuota;
 use crate::request::lifetime::Expires;
 use crate::request::work::Work;
@@ -344,7 +345,7 @@ pub enum WriteError {
         namespace: String,
     },
     /// An administrator has erased the key. Nothing has changed.
-    #[error("{prefix} was erased, and accepts no writes until `meshwork erase --reopen`")]
+    #[error("{} was erased, and accepts no writes until `meshwork erase --reopen`", one_line(.prefix))]
     Erased {
         /// The erased prefix or key.
         prefix: String,

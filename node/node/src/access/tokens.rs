@@ -6,6 +6,7 @@ use std::time::Duration;
 use data_encoding::BASE32_NOPAD;
 use meshwork_base::admission::{NoEntropy, random};
 use meshwork_base::wall_clock;
+use meshwork_sync::internals::refuse_wildcards;
 use meshwork_sync::{AddToken, Grant, TokenRecord};
 use subtle::ConstantTimeEq;
 use tokio::sync::{Mutex, watch};
@@ -100,6 +101,8 @@ impl Mesh {
         grants: Vec<Grant>,
         valid_for: Option<Duration>,
     ) -> Result<AccessToken, RequestError<CreateToken>> {
+        refuse_wildcards(&grants).map_err(|it| CreateToken::Refused(it.into()))?;
+
         let created_ms = wall_clock::now_ms();
         let lasts_ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let record = TokenRecord {

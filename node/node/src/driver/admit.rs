@@ -14,7 +14,7 @@ use meshwork_base::wall_clock;
 use meshwork_membership::{MemberRole, NodeId};
 use meshwork_net::{Address, JoinAnswer, JoinGrant, Net};
 use meshwork_protocol::{Clock, Node};
-use meshwork_sync::{AddToken, Grant, Space, StoreFailure};
+use meshwork_sync::{AddToken, Grant, Space, StoreFailure, WildcardGrant};
 use tokio::sync::{mpsc, oneshot};
 
 use super::reply;
@@ -57,6 +57,9 @@ pub enum InviteError {
     /// The table of tokens, which also holds the tickets with many uses, refuses the record.
     #[error(transparent)]
     Record(AddToken),
+    /// A prefix has a `*`.
+    #[error(transparent)]
+    Wildcard(#[from] WildcardGrant),
     /// This node knows no fitting ticket with this id.
     #[error("there is no such ticket: see `meshwork invite --list`")]
     UnknownTicket,

@@ -13,6 +13,7 @@ use meshwork_leaf::channel::ANCHORED_FROM;
 use meshwork_leaf_core::{Allowance, Denial, decode, encode, needs_name, placeholders};
 use meshwork_membership::{MemberRole, NodeId, State};
 use meshwork_protocol::Node;
+use meshwork_sync::internals::refuse_wildcards;
 use meshwork_sync::{AddToken, Grant, Key, Right, StoredTicket, TokenRecord, WorkFunction, is_own};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
@@ -496,6 +497,7 @@ impl Mesh {
             allowance.bytes_per_day = bytes_per_day.unwrap_or(allowance.bytes_per_day);
             let gateways = record.gateway_ids(node);
             if let Some(grants) = grants {
+                refuse_wildcards(&grants)?;
                 record.set_grants(grants);
             }
             record.check(node).map_err(InviteError::Terms)?;
@@ -633,6 +635,7 @@ pub async fn store_ticket(
             is_site: allowance.is_some() && !terms.gateways.is_empty(),
             needs_name: false,
         };
+        refuse_wildcards(&terms.grants)?;
         record.set_grants(terms.grants);
         record.check(node).map_err(InviteError::Terms)?;
         record.check_gateways(node, &terms.gateways)?;

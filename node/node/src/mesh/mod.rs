@@ -17,6 +17,7 @@ use meshwork_membership::NodeId;
 use meshwork_net::{Address, FailContact, Net, NetStats};
 use meshwork_protocol::{Battery, Clock, Node, Status};
 use meshwork_strong::{SessionId, StrongDone, StrongError, StrongRequest};
+use meshwork_sync::internals::refuse_wildcards;
 use meshwork_sync::{Grant, Level, LimitMember};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
@@ -409,6 +410,9 @@ impl Mesh {
     }
 
     async fn ticket(&self, wanted: WantedInvite) -> Result<Ticket, RequestError<InviteError>> {
+        refuse_wildcards(wanted.limits.as_deref().unwrap_or_default())
+            .map_err(InviteError::from)?;
+
         let result = self
             .ask(|answer| Command::OfDriver(DriverCommand::Invite { wanted, answer }))
             .await;
@@ -431,6 +435,8 @@ impl Mesh {
         member: NodeId,
         grants: Option<Vec<Grant>>,
     ) -> Result<(), RequestError<LimitMember>> {
+        refuse_wildcards(grants.as_deref().unwrap_or_default()).map_err(LimitMember::from)?;
+
         let grants = match grants {
             Some(grants) => Some(
                 self.with_gateway_rights(member, grants)

@@ -161,7 +161,7 @@ impl From<CreateToken> for DoorFailure {
     fn from(error: CreateToken) -> Self {
         match error {
             CreateToken::Refused(refused) => match refused {
-                AddToken::TooLong => Self::bad("bad_token", refused),
+                AddToken::TooLong | AddToken::Wildcard(_) => Self::bad("bad_token", refused),
                 AddToken::Exists { .. } => Self::conflict("exists", refused),
                 AddToken::NotAllowed { .. } => Self::not_allowed(refused),
                 AddToken::Store(error) => error.into(),

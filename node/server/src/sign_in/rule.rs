@@ -32,6 +32,11 @@ pub(super) enum InvalidRule {
     /// The keys are not valid.
     #[error("its keys must begin with a namespace and a slash, as in notes/")]
     Keys,
+    /// The keys have a `*`, which would match only itself.
+    #[error(
+        "grants have no wildcards: write notes/ for all keys below it, or users/{{sub}}/ for each user's own"
+    )]
+    Wildcard,
     /// The position of a claim would let one user reach the keys of another.
     #[error(
         "a claim such as {{sub}} must follow the namespace, and a slash must follow the claim: users/{{sub}}/"
@@ -90,6 +95,9 @@ impl SignInRule {
         };
         let within = Some(keys.to_owned()).filter(|keys| keys != "*");
         if let Some(keys) = &within {
+            if keys.contains('*') {
+                return Err(InvalidRule::Wildcard);
+            }
             check_claims(keys)?;
             let example = fill_in(keys, |_| vec!["x".into()]).ok_or(InvalidRule::Claim)?;
             Prefix::parse(&example.concat()).map_err(|_wrong| InvalidRule::Keys)?;
@@ -300,6 +308,8 @@ mod tests {
             ("write", InvalidRule::Right),
             ("admin notes/", InvalidRule::Right),
             ("write notes", InvalidRule::Keys),
+            ("write users/*", InvalidRule::Wildcard),
+            ("share teams/*/", InvalidRule::Wildcard),
             ("share *", InvalidRule::Root),
             ("share p/@a/", InvalidRule::Root),
             ("write users/{sub}", InvalidRule::Claim),

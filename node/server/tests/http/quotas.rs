@@ -259,3 +259,23 @@ async fn a_move_within_a_quota_needs_no_room_for_a_copy() {
     let deleted = deleted.good().to_string();
     assert!(!deleted.contains("p/@ann/a/d/1") && deleted.contains("p/@ann/a/2"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_line_end_in_a_key_starts_no_line_in_a_refusal() {
+    let (home, apps) = open(json!({"prefix": "p/@{sub}/*/", "keys": 1})).await;
+    let put = async |name| {
+        send(
+            &apps,
+            "ann",
+            &format!("PUT /v1/keys/p/@ann/a%0Ab/{name}"),
+            "1",
+        )
+        .await
+    };
+
+    put(1).await.good();
+    exceeds(&put(2).await, "p/@ann/a\\nb/ has reached its quota");
+
+    apps.0.stop().await;
+    home.close().await;
+}
