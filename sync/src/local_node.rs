@@ -260,6 +260,9 @@ impl LocalNode {
 
     pub(crate) fn record_complete(&mut self) {
         self.io.add_task(Task::AdoptCopies);
+        let gaps = &mut self.history.gaps;
+        gaps.note_holdings(&self.holdings, &mut self.io);
+
         let complete = [
             &self.holdings.encode_complete(),
             self.storage.names().mark(),
@@ -413,9 +416,9 @@ impl LocalNode {
     ) -> Result<Self, ReadStore> {
         let mut io = Io::new(identity, config, store, now);
         let storage = Storage::open(identity, &io)?;
+        let holdings = Holdings::restore(identity, io.config.replication_factor, io.store())?;
         Ok(Self {
             policies: Policies::restore(io.store())?,
-            holdings: Holdings::restore(identity, io.config.replication_factor, io.store())?,
             superseded: Displaced::restore(io.store())?,
             heirs: Vec::new(),
             has_new_bundles: false,
@@ -423,11 +426,12 @@ impl LocalNode {
             damaged: Partitions::new(),
             delivery: Delivery::open(identity, &mut io)?,
             watch: Watch::open(identity, &storage, &io)?,
-            history: History::restore(io.store())?,
+            history: History::restore(&holdings, &io)?,
             renewals: Renewals::restore(io.store())?,
             late_renewals: LateRenewals::restore(io.store()),
             differing: BTreeSet::new(),
             witnesses: Witnesses::restore(io.store())?,
+            holdings,
             storage,
             io,
         })

@@ -177,6 +177,9 @@ pub(crate) mod meta {
     /// Prefix for a namespace, a zero byte and a name. The record contains the time at which the
     /// key was deleted.
     pub(crate) const GONE: &[u8] = b"gone/";
+    /// Prefix for a namespace with files. The record contains the time from which its history is
+    /// complete.
+    pub(crate) const HISTORY_GAP: &[u8] = b"history-gap/";
     /// Prefix for the position of a key that this node has renewed. The record contains the time by
     /// which the replicas must have the renewal.
     pub(crate) const RENEWED: &[u8] = b"renewed/";

@@ -12,7 +12,7 @@ pub struct Terms {
 impl Terms {
     /// The terms of a peer that runs this release.
     pub const NEWEST: Self = Self {
-        version: Self::V7,
+        version: Self::V8,
         message_bytes_max: usize::MAX,
     };
 
@@ -41,6 +41,9 @@ impl Terms {
     /// The first protocol version in which messages omit the contents of moved files, and members know
     /// cold storage.
     pub const V7: u16 = 7;
+
+    /// The first protocol version in which replicas report the gaps in their history.
+    pub const V8: u16 = 8;
 
     /// Whether the peer understands a version of the protocol.
     #[must_use]

@@ -40,6 +40,10 @@ fn kinds_of_stored_state() -> Vec<String> {
 /// previous release gives right answers without it.
 const SAFE_TO_IGNORE: &[(&str, &str)] = &[
     (
+        "history-gap/",
+        "0.4.0 does not report gaps, so later releases treat its whole history as incomplete",
+    ),
+    (
         "late-version/",
         "the record exists for moments, and changes no key. The version joins the history after the next \
      upgrade",

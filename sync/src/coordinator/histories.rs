@@ -7,6 +7,7 @@ use meshwork_dht::Partition;
 use meshwork_membership::{NodeId, Time};
 
 use crate::coordinator::Coordinator;
+use crate::history::gaps::OPEN_END;
 use crate::history::keeping::AT_ONCE;
 use crate::history::reading::ANSWER_MAX;
 use crate::io::Io;
@@ -18,6 +19,7 @@ use crate::message::{Message, RejectMessage};
 use crate::output::Output;
 use crate::policy::tokens::Right;
 use crate::request::{ReadError, RequestId};
+use crate::terms::Terms;
 
 /// Queries in progress.
 #[derive(Debug, Default)]
@@ -34,6 +36,8 @@ struct PendingHistory {
     of: HistoryOf,
     waiting: BTreeSet<NodeId>,
     page: HistoryPage,
+    /// For a listing, the nodes that together must have the whole history.
+    responsible: BTreeSet<NodeId>,
     /// Whether this node has just joined and reaches no other one. It then cannot know that there
     /// are no states.
     is_newcomer: bool,
@@ -71,6 +75,7 @@ impl Coordinator {
         node.io.set_timer(deadline, Timer::Asked(question.id));
         let pending = PendingHistory {
             request: id,
+            responsible: responsible_for(&of, node),
             of,
             waiting: asked.iter().copied().chain([node.io.me]).collect(),
             page: HistoryPage {
@@ -160,7 +165,15 @@ impl Coordinator {
             if from == node.io.me {
                 self.take_history(from, id, page, node);
             } else {
-                let message = Message::History(HistoryAnswer { id, page });
+                let is_listing = question.of.key().is_none();
+                let message = if is_listing && node.io.peers.speaks(from, Terms::V8) {
+                    Message::DeletedKeys {
+                        complete_since_ms: page.complete_since_ms,
+                        answer: Box::new(HistoryAnswer { id, page }),
+                    }
+                } else {
+                    Message::History(HistoryAnswer { id, page })
+                };
                 let answer = Output::Send { to: from, message };
                 // A purge has only happened once it is durable.
                 match matches!(question.of, HistoryOf::Purge { .. }) {
@@ -171,13 +184,23 @@ impl Coordinator {
         }
     }
 
+    #[expect(clippy::wildcard_enum_match_arm, reason = "two messages are answers")]
     pub(crate) fn receive_history(
         &mut self,
         from: NodeId,
-        answer: HistoryAnswer,
+        message: Message,
         node: &mut LocalNode,
     ) -> Result<(), RejectMessage> {
-        let HistoryAnswer { id, page } = answer;
+        let (HistoryAnswer { id, mut page }, complete_since_ms) = match message {
+            Message::History(answer) => (answer, OPEN_END),
+            Message::DeletedKeys {
+                answer,
+                complete_since_ms,
+            } => (*answer, complete_since_ms),
+            _ => return Err(RejectMessage::Unasked),
+        };
+        page.complete_since_ms = complete_since_ms;
+
         if page.versions.len() > ANSWER_MAX || page.deleted.len() > AT_ONCE {
             return Err(RejectMessage::OverLimit { what: "history" });
         }
@@ -188,11 +211,14 @@ impl Coordinator {
         Ok(())
     }
 
-    fn take_history(&mut self, from: NodeId, id: u64, page: HistoryPage, node: &mut LocalNode) {
+    fn take_history(&mut self, from: NodeId, id: u64, mut page: HistoryPage, node: &mut LocalNode) {
         // A late answer to a query that has ended is no error.
         let Some(pending) = self.histories.own.get_mut(&id) else {
             return;
         };
+        if !pending.responsible.contains(&from) {
+            page.complete_since_ms = 0;
+        }
         if pending.waiting.remove(&from) {
             pending.page.merge(page);
         }
@@ -232,6 +258,13 @@ impl Coordinator {
         node.io.cancel_timer(pending.deadline, Timer::Asked(id));
         pending.page.silent.append(&mut pending.waiting);
         pending.page.finish();
+
+        let responsible = &pending.responsible;
+        let is_answered = !responsible.is_empty() && responsible.is_disjoint(&pending.page.silent);
+        if pending.of.key().is_none() && !is_answered {
+            pending.page.complete_since_ms = OPEN_END;
+        }
+
         let id = pending.request;
         let result = match pending.is_newcomer {
             true => Err(ReadError::NotHere),
@@ -259,6 +292,22 @@ fn former_writers(of: &HistoryOf, node: &LocalNode) -> BTreeSet<NodeId> {
     let peers = node.io.peers.links.keys().copied();
     peers
         .filter(|it| node.policies.rights.allow(it, Right::Write, key))
+        .collect()
+}
+
+/// The nodes that decide whether a listing is complete. Laptops do not count beside servers, because
+/// the servers have each key.
+fn responsible_for(of: &HistoryOf, node: &LocalNode) -> BTreeSet<NodeId> {
+    if of.key().is_some() {
+        return BTreeSet::new();
+    }
+
+    let placement = node.holdings.placement();
+    let servers = placement.servers();
+    let replicas = placement.nodes();
+    let replicas = replicas.filter(|it| !placement.held_by(*it).is_empty());
+    replicas
+        .filter(|it| servers.is_empty() || servers.contains(it))
         .collect()
 }
 

@@ -21,7 +21,8 @@ use meshwork_dht::Position;
 use meshwork_membership::Time;
 use serde::{Deserialize, Serialize};
 
-use crate::history::effects::{has_parts, removes};
+use crate::history::effects::{has_file, has_parts, removes};
+use crate::history::gaps::HistoryGaps;
 use crate::history::late_versions::LateVersions;
 use crate::history::lately_kept::LatelyKept;
 use crate::history::log::StateLog;
@@ -34,6 +35,7 @@ use crate::history::verdict::{
 use crate::io::Io;
 use crate::io::timers::Timer;
 use crate::key::Key;
+use crate::placement::holdings::Holdings;
 use crate::policy::Policies;
 use crate::quota::ledger::Column;
 use crate::quota::weight::{Weight, content_bytes, signed};
@@ -48,6 +50,7 @@ use crate::store::{ReadStore, Space, Store, scan_slots};
 #[derive(Debug, Default)]
 pub(crate) struct History {
     pub(crate) log: StateLog,
+    pub(crate) gaps: HistoryGaps,
     /// The size of the separate records, as the last walk has counted it, with the changes since.
     bytes: u64,
     /// Whether a walk through all records is in progress. It counts them, and collects those whose
@@ -120,8 +123,10 @@ fn last_kept(store: &dyn Store, position: &Position) -> Option<(u64, PastRecord)
 }
 
 impl History {
-    pub(crate) fn restore(store: &dyn Store) -> Result<Self, ReadStore> {
+    pub(crate) fn restore(holdings: &Holdings, io: &Io) -> Result<Self, ReadStore> {
+        let store = io.store();
         Ok(Self {
+            gaps: HistoryGaps::restore(store, holdings, io.now)?,
             log: StateLog::restore(store)?,
             late_versions: LateVersions::restore(store)?,
             ..Self::default()
@@ -227,6 +232,14 @@ impl History {
             by_quota: self.fits_quota(key, &entry.object, delta, io),
         };
         let verdict = merge.judge(self.next_kept(entry, merge.minute, io));
+
+        if has_file(&entry.object) {
+            self.gaps.note_file(key.namespace(), io);
+            let is_omitted = verdict.retention == Retention::None && !merge.is_expired;
+            if is_omitted && removes(&entry.object, delta) {
+                self.gaps.note_omission(key.namespace(), io);
+            }
+        }
 
         let next = self.carry_out(key, entry, verdict, io);
         if next != entry.next_kept {
@@ -406,6 +419,7 @@ impl History {
         if io.journal.failure().is_some() || io.journal.is_full() {
             return;
         }
+        self.gaps.correct_dates(io);
         self.keep_late_versions(io, policies);
         if !self.walks && self.next_walk <= io.now {
             self.begin_walk(io);
@@ -500,6 +514,8 @@ impl History {
     /// Drops a state. The next step of the collection waits until this is durable.
     pub(super) fn drop_past(&mut self, aged: &AgedState, io: &mut Io) {
         self.drop_records(aged, io);
+        let (namespace, until_ms) = (aged.key.namespace(), aged.at.until_ms);
+        self.gaps.note_loss(namespace, until_ms, io);
         self.batch = io.journal.latest();
     }
 

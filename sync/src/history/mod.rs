@@ -7,11 +7,13 @@
 //!    the answers.
 //! 3. States are collected when the retention time of their namespace ends, or when all of them
 //!    together take too much space, the oldest first.
+//! 4. Each replica notes the [`gaps`] that this leaves among the versions of files.
 //!
 //! **Invariant:** superseded states are no part of the merged state. Versions, anti-entropy and
 //! tombstone collection do not depend on them.
 
 pub(crate) mod effects;
+pub(crate) mod gaps;
 pub(crate) mod keeping;
 pub(crate) mod late_renewals;
 mod late_versions;

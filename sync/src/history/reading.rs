@@ -61,13 +61,17 @@ impl History {
                 versions_here(key, *before_ms, &self.log, io, policies)?
             }
             HistoryOf::Version { key, id } => version_here_of(key, *id, &self.log, io, policies)?,
-            HistoryOf::Deleted { prefix, after } => deleted_here(
-                prefix,
-                after.as_deref().map(Vec::as_slice),
-                io,
-                policies,
-                holdings,
-            )?,
+            HistoryOf::Deleted { prefix, after } => {
+                let kept_ms = policies.history(&prefix.namespace).as_millis();
+                let kept_ms = u64::try_from(kept_ms).unwrap_or(u64::MAX);
+                let gap_end_ms = self.gaps.end_ms(&prefix.namespace, holdings, io);
+
+                let after = after.as_deref().map(Vec::as_slice);
+                HistoryPage {
+                    complete_since_ms: gap_end_ms.max(io.day_ms().saturating_sub(kept_ms)),
+                    ..deleted_here(prefix, after, io, policies, holdings)?
+                }
+            }
             HistoryOf::Purge { key } if io.journal.failure().is_none() => {
                 self.drop_waiting(|it| it == key, io);
                 let logged = self.log.purge(key, io)?;

@@ -154,6 +154,7 @@ impl Message {
             | Self::Forgotten { .. }
             | Self::Outdated { .. }
             | Self::History(_)
+            | Self::DeletedKeys { .. }
             | Self::SubscriptionLost
             | Self::AskTestimony
             | Self::DisplacementKnown => Ok(()),

@@ -76,6 +76,14 @@ pub struct HistoryPage {
     pub purged: u64,
     /// Replicas that have not answered or could not be asked. They may have further states.
     pub silent: BTreeSet<NodeId>,
+    /// In a listing of deleted keys: the time from which the history has the deletions and the earlier
+    /// versions of all files in the namespace, in milliseconds since 1970.
+    ///
+    /// It is `u64::MAX` if a server cannot tell, because it is silent, is being backfilled, or runs a
+    /// release before 0.5.0. In a mesh without servers, this applies to each replica.
+    // The released message has no such field, so `Message::DeletedKeys` carries it.
+    #[serde(skip)]
+    pub complete_since_ms: u64,
 }
 
 /// A superseded state of a key.
@@ -175,6 +183,8 @@ impl HistoryPage {
             (mine, other) => mine.or(other),
         };
         self.purged = self.purged.max(other.purged);
+        // A replica without a gap may have been offline, and have missed the states that another has lost.
+        self.complete_since_ms = self.complete_since_ms.max(other.complete_since_ms);
     }
 
     /// Sorts the merged answer, and removes everything beyond the end of the shortest one.

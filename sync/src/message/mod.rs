@@ -340,6 +340,13 @@ pub enum Message {
     /// Asks for all bytes of a [`Message::Abridged`], because the sender lacks a content.
     #[doc(hidden)]
     AskOriginal { id: u64 },
+    /// Answers a [`Message::AskHistory`] for deleted keys, with the end of the latest gap in the
+    /// sender's history.
+    #[doc(hidden)]
+    DeletedKeys {
+        answer: Box<HistoryAnswer>,
+        complete_since_ms: u64,
+    },
 }
 
 impl From<MirrorStep> for Message {
@@ -421,6 +428,7 @@ impl Message {
             Self::Mirror(_) | Self::Audit(_) | Self::Usage(_) => Terms::V6,
             Self::Witness(_) | Self::Testimony(_) | Self::AskTestimony => Terms::V6,
             Self::Abridged(_) | Self::AskOriginal { .. } => Terms::V7,
+            Self::DeletedKeys { .. } => Terms::V8,
             Self::Push { .. }
             | Self::PushAck { .. }
             | Self::Get { .. }

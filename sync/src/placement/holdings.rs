@@ -486,6 +486,16 @@ impl Holdings {
         self.complete.contains(partition)
     }
 
+    /// The partitions of which this node has a complete copy.
+    pub(crate) const fn complete(&self) -> &Partitions {
+        &self.complete
+    }
+
+    /// Whether no partition of this node waits for its backfill.
+    pub(crate) fn is_filled(&self) -> bool {
+        (&self.placed - &self.complete).is_empty()
+    }
+
     /// Whether this node's copy of a partition counts towards quorums.
     pub(crate) fn is_whole(&self, partition: Partition) -> bool {
         self.is_replica(partition) && self.is_complete(partition)

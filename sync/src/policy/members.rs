@@ -160,6 +160,7 @@ impl Policies {
             | Message::Outdated { .. }
             | Message::AllKnowDeleted(_)
             | Message::History(_)
+            | Message::DeletedKeys { .. }
             | Message::Exported { .. }
             | Message::Audit(_)
             | Message::Usage(_)

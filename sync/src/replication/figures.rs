@@ -197,6 +197,7 @@ impl Replication {
             }
             _ if message.is_background_read() => true,
             Message::Got { .. } | Message::Names(_) | Message::History(_) => by_size == Lane::Bulk,
+            Message::DeletedKeys { .. } => by_size == Lane::Bulk,
             Message::Mirror(step) if !matches!(*step.0, MirrorStep::Announce(_)) => {
                 by_size == Lane::Bulk
             }

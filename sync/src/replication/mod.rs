@@ -435,8 +435,8 @@ impl Replication {
                 return self.exports.answer(from, id, &question, node);
             }
             Message::Exported { id, page } => self.exports.receive(from, id, page, &mut node.io),
-            Message::History(answer) => {
-                return self.coordinator.receive_history(from, answer, node);
+            Message::History(_) | Message::DeletedKeys { .. } => {
+                return self.coordinator.receive_history(from, message, node);
             }
             Message::Abridged(abridged) => return self.receive_abridged(from, &abridged),
             Message::AskOriginal { id } => self.moves.send_original(from, id, node),

@@ -21,7 +21,12 @@ pub(super) fn before_join(
 
     // A bundle packs many log entries into one key. A log entry leaves its bundle before it is deleted,
     // and has a history of its own.
-    if !node.policies.keeps_history(key) || is_bundle(key) {
+    if is_bundle(key) {
+        return EarlierState::Dropped;
+    }
+    if !node.policies.keeps_history(key) {
+        let gaps = &mut node.history.gaps;
+        gaps.note_omission(key.namespace(), &mut node.io);
         return EarlierState::Dropped;
     }
 
@@ -101,12 +106,13 @@ fn may_delete_by_mistake(arrival: Arrival<'_>, node: &mut LocalNode) -> bool {
 /// the object has its successor already, because the join then drops it.
 pub(super) fn offer_file_version(arrival: Arrival<'_>, node: &mut LocalNode) {
     let Arrival { key, delta, origin } = arrival;
-    if !origin.may_be_concurrent() || !has_file(delta) {
+    let position = key.position();
+    if !has_file(delta) || !node.holdings.is_replica(position.partition()) {
         return;
     }
 
-    let position = key.position();
-    if node.holdings.is_replica(position.partition())
+    node.history.gaps.note_file(key.namespace(), &mut node.io);
+    if origin.may_be_concurrent()
         && let Some(entry) = node.storage.entry(&position, &node.io)
     {
         node.history
