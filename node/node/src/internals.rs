@@ -74,7 +74,9 @@ pub mod files {
     pub use crate::files::paths::{content_type_of, is_of_desktop};
     pub use crate::files::permission::may_write_value;
     pub use crate::files::references::{HeldReferences, is_file_cut_off, new_reference};
-    pub use crate::files::rewind::{FileRewind, history_period, rewind_of};
+    pub use crate::files::rewind::{
+        FileRewind, RewindFinding, history_period, restore_past, rewind_of,
+    };
     pub use crate::files::upload::{
         FileUpload, ReceivedFile, RelayedContent, discard_uploads, unfinished_uploads,
     };

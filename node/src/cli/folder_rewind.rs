@@ -4,28 +4,28 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
-use meshwork::internals::doors::answers::folders::{FolderRewind, RewindAction, RewoundFile};
+use meshwork::internals::doors::answers::folders::{
+    AppliedRewind, FolderRewind, RewindAction, RewoundFile, SyncState, UnrewoundFile,
+};
 use meshwork::internals::shell_word;
-use meshwork_backup::RestoredKeys;
-use meshwork_backup::internals::restore_each;
-use meshwork_sync::Key;
 use serde_json::{Value, json};
-use ureq::http::Method;
 
 use super::api_path::ApiPath;
-use super::backup::restore::tell_left_out;
 use super::client::{NodeClient, WithJson};
 use super::exit::{Exit, Failure};
 use super::history::moment;
 use super::output::{self, counted, one_line};
 use super::synced_folder::{self, SyncedPath};
-use super::{confirm, key, undelete};
+use super::{confirm, undelete};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Lists the changes and asks first. Changed and deleted files get their earlier versions, and newer \
 files are deleted, on all machines. The history keeps the present versions, so a second rewind \
 undoes the first.
+
+No file is deleted if a restore fails, or if the history has a gap since that time. The command \
+then names the files that stay, and ends with code 9.
 
 Examples:
   meshwork folder rewind ~/Album --to 2h
@@ -52,12 +52,17 @@ pub(crate) struct RewindArgs {
     json: bool,
 }
 
+type ShownPlan = FolderRewind<WithJson<RewoundFile>>;
+
 /// The number of changes that a preview lists before its question.
 const PREVIEWED_MAX: usize = 20;
 /// The time for the folder to send its latest edits before the preview, and to show the result.
 const SETTLES_WITHIN: Duration = Duration::from_secs(20);
-/// The time for the node to examine all files.
+/// The time for the node to examine all files, and the same to change them.
 const PATIENCE: Duration = Duration::from_hours(1);
+
+const HISTORY_UNCONFIRMED: &str = "a replica cannot confirm that its history is complete, because \
+it is offline, is being backfilled, or runs a release before 0.5.0";
 
 pub(super) fn run(door: &NodeClient, args: &RewindArgs) -> Result<(), Failure> {
     let place = synced_folder::locate(door, &args.path)?;
@@ -69,23 +74,26 @@ pub(super) fn run(door: &NodeClient, args: &RewindArgs) -> Result<(), Failure> {
     let unconfirmed = usize::try_from(unconfirmed).unwrap_or_default();
 
     let begun = SystemTime::now();
-    let files = changes(door, &place, args)?;
-    if files.is_empty() && unconfirmed == 0 {
+    let plan = plan(door, &place, args)?;
+    let gaps = gaps_of(&plan, &place, args);
+    let has_changes = !plan.files.is_empty() || unconfirmed > 0;
+    if !has_changes && plan.kept.is_empty() && gaps.is_empty() {
         return tell_unchanged(args);
     }
 
-    preview(&files, &place, args)?;
-    tell_side_effects(&files, &place);
-    if args.dry_run {
-        return Ok(());
+    preview(&plan, &place, args)?;
+    tell_side_effects(&place, &gaps);
+    if args.dry_run || !has_changes {
+        return conclude(&plan.kept, &gaps, &place);
     }
+    let count = plan.files.len() + unconfirmed;
     if !args.yes {
-        let count = counted(files.len() + unconfirmed, "file");
+        let count = counted(count, "file");
         let reason = format!("this changes {count} on all machines");
         confirm::ask_first(format_args!("Change {count} on all machines?"), &reason)?;
     }
 
-    let done = apply(door, &files)?;
+    let mut kept = apply(door, &place, &plan)?;
     if unconfirmed > 0 {
         undo_deletions(door, &place)?;
     }
@@ -95,10 +103,55 @@ pub(super) fn run(door: &NodeClient, args: &RewindArgs) -> Result<(), Failure> {
     let before = humantime::format_rfc3339_millis(begun.max(UNIX_EPOCH));
     output::note(format_args!(
         "# changed {}. To undo this: meshwork folder rewind {} --to {before}",
-        counted(done.restored + unconfirmed, "file"),
+        counted(count.saturating_sub(kept.len()), "file"),
         shell_word(&args.path)
     ));
-    Ok(done.check()?)
+    kept.extend(plan.kept);
+    conclude(&kept, &gaps, &place)
+}
+
+/// Returns the reasons why a plan may lack changes.
+fn gaps_of(plan: &ShownPlan, place: &SyncedPath, args: &RewindArgs) -> Vec<String> {
+    let cause = match plan.complete_since_ms {
+        Some(since_ms) if since_ms <= args.to => None,
+        Some(since_ms) => Some(format!(
+            "the history is complete only since {}",
+            moment(since_ms)
+        )),
+        None => Some(HISTORY_UNCONFIRMED.to_owned()),
+    };
+    let mut gaps = Vec::from_iter(cause.map(|cause| {
+        format!("{cause}. The rewind therefore deletes nothing, and may miss deleted files")
+    }));
+
+    if place.folder.old_files.is_some() {
+        gaps.push("the old files in `meshwork folder status` wait for your decision".to_owned());
+    }
+    if place.folder.state == SyncState::Working && place.folder.left > 0 {
+        let left = counted(place.folder.left, "file");
+        gaps.push(format!(
+            "the rewind may miss the {left} that the folder has yet to sync"
+        ));
+    }
+    gaps
+}
+
+/// Names the files that stay, and fails unless the whole folder has its earlier state.
+fn conclude(kept: &[UnrewoundFile], gaps: &[String], place: &SyncedPath) -> Result<(), Failure> {
+    for file in kept {
+        let (name, reason) = (name_of(&file.key.0, place), one_line(&file.reason));
+        output::note(format_args!("# not rewound: {name}: {reason}"));
+    }
+
+    let message = match (kept.len(), gaps.first()) {
+        (0, None) => return Ok(()),
+        (0, Some(gap)) => gap.clone(),
+        (count, _) => format!("the rewind leaves out {}", counted(count, "file")),
+    };
+    Err(Failure::new(Exit::Incomplete, message).hint(
+        "repeat the command when all members are online and in sync. For lost versions, see \
+         `meshwork folder trash` on each machine, or a backup",
+    ))
 }
 
 fn tell_unchanged(args: &RewindArgs) -> Result<(), Failure> {
@@ -115,18 +168,15 @@ fn tell_unchanged(args: &RewindArgs) -> Result<(), Failure> {
 }
 
 /// Names the results of a rewind that its list of changes does not show.
-fn tell_side_effects(files: &[WithJson<RewoundFile>], place: &SyncedPath) {
+fn tell_side_effects(place: &SyncedPath, gaps: &[String]) {
     if let Some(deleted) = &place.folder.deleted {
         output::note(format_args!(
             "# this also fetches the {} whose deletion you have not confirmed",
             counted(deleted.count, "file")
         ));
     }
-    if !place.name.is_empty() && files.iter().any(|it| it.action == RewindAction::Delete) {
-        output::note(format_args!(
-            "# a file that was moved here counts as new. To return it to its old name, rewind {}",
-            shell_word(&place.folder.folder)
-        ));
+    for gap in gaps {
+        output::note(format_args!("# {gap}"));
     }
 }
 
@@ -142,26 +192,20 @@ fn undo_deletions(door: &NodeClient, place: &SyncedPath) -> Result<(), Failure> 
     }
 }
 
-fn changes(
-    door: &NodeClient,
-    place: &SyncedPath,
-    args: &RewindArgs,
-) -> Result<Vec<WithJson<RewoundFile>>, Failure> {
+fn plan(door: &NodeClient, place: &SyncedPath, args: &RewindArgs) -> Result<ShownPlan, Failure> {
     let path = ApiPath::from("folders/rewind")
         .with("folder", &place.folder.folder)
         .with("file", &place.name)
         .with("at_ms", args.to.to_string());
-    let FolderRewind::<WithJson<RewoundFile>> { mut files } = door.get(path.patient(PATIENCE))?;
+    let mut plan: ShownPlan = door.get(path.patient(PATIENCE))?;
 
-    files.retain(|it| !args.keep_new || it.action != RewindAction::Delete);
-    Ok(files)
+    plan.files
+        .retain(|it| !args.keep_new || it.action != RewindAction::Delete);
+    Ok(plan)
 }
 
-fn preview(
-    files: &[WithJson<RewoundFile>],
-    place: &SyncedPath,
-    args: &RewindArgs,
-) -> Result<(), Failure> {
+fn preview(plan: &ShownPlan, place: &SyncedPath, args: &RewindArgs) -> Result<(), Failure> {
+    let files = &plan.files;
     if args.json {
         return files.iter().try_for_each(output::json);
     }
@@ -177,12 +221,17 @@ fn preview(
             RewindAction::Restore => "restore",
             RewindAction::Delete => "delete ",
         };
-        let key = String::from_utf8_lossy(&file.key.0);
-        let name = key.strip_prefix(&place.folder.target).unwrap_or(&key);
-        output::line(format_args!("{action}  {}", one_line(name)))?;
+        output::line(format_args!("{action}  {}", name_of(&file.key.0, place)))?;
     }
     if let Some(more @ 1..) = files.len().checked_sub(shown) {
         output::line(format_args!("and {more} more, which --dry-run lists"))?;
+    }
+
+    if !plan.kept.is_empty() {
+        let kept = counted(plan.kept.len(), "file");
+        output::line(format_args!(
+            "{kept} cannot be rewound, and will stay unchanged."
+        ))?;
     }
 
     let count = |action| files.iter().filter(|it| it.action == action).count();
@@ -195,45 +244,24 @@ fn preview(
     ))
 }
 
-fn apply(door: &NodeClient, files: &[WithJson<RewoundFile>]) -> Result<RestoredKeys, Failure> {
-    let changes = files.iter().filter_map(|file| {
-        let key = key::of_bytes(&file.key)?;
-        Some((key, file.version.as_deref()))
-    });
-    let mut changes: Vec<(Key, Option<&str>)> = changes.collect();
-    // The other folders move a renamed file if its old name returns before the new one goes.
-    changes.sort_by_key(|(_, version)| version.is_none());
-
-    let template = "{bar:30} {pos} of {len} files, {eta} left";
-    let bar = output::progress(Some(changes.len() as u64), template);
-    let mut done = RestoredKeys::default();
-    let ended = restore_each(
-        &mut done,
-        &changes,
-        |(key, _)| key,
-        |(key, version)| {
-            let changed = change(door, key, *version);
-            bar.inc(1);
-            Ok(changed?)
-        },
-    );
-    bar.finish_and_clear();
-
-    tell_left_out(&done);
-    ended?;
-    Ok(done)
+fn name_of(key: &[u8], place: &SyncedPath) -> String {
+    let key = String::from_utf8_lossy(key);
+    one_line(key.strip_prefix(&place.folder.target).unwrap_or(&key))
 }
 
-/// Restores a version of a file, or deletes the file without one. Returns whether it has changed.
-fn change(door: &NodeClient, key: &Key, version: Option<&str>) -> Result<bool, Failure> {
-    let Some(version) = version else {
-        return match door.send::<Value>(Method::DELETE, ApiPath::of("files", key), b"") {
-            Err(failure) if failure.exit == Exit::NotFound => Ok(false),
-            deleted => deleted.map(|_| true),
-        };
-    };
+/// Lets the node carry out a plan, and returns the files whose change has failed or was skipped.
+fn apply(
+    door: &NodeClient,
+    place: &SyncedPath,
+    plan: &ShownPlan,
+) -> Result<Vec<UnrewoundFile>, Failure> {
+    let body = json!({"folder": place.folder.folder, "files": plan.files});
+    let path = ApiPath::from("folders/rewind").patient(PATIENCE);
 
-    let path = ApiPath::of("undelete", key).with("version", version);
-    door.send::<Value>(Method::POST, path.with("replace", "1"), b"")?;
-    Ok(true)
+    let spinner = output::progress(None, "{spinner} rewinding, {elapsed}");
+    spinner.enable_steady_tick(Duration::from_millis(200));
+    let applied = door.post::<AppliedRewind>(path, &body);
+    spinner.finish_and_clear();
+
+    Ok(applied?.kept)
 }

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use indicatif::HumanBytes;
 use meshwork::ByteSize;
-use meshwork::internals::doors::answers::folders::{FolderStatus, SyncState, SyncedFolderList};
+use meshwork::internals::doors::answers::folders::{
+    FolderStatus, OldFiles, SyncState, SyncedFolderList,
+};
 use meshwork_folder::{FolderPath, IGNORE_FILE, placeholder_of};
 use serde_json::{Value, json};
 
@@ -33,8 +35,8 @@ Examples:
   meshwork folder pause ~/Album       before you unmount its disk
   meshwork folder resume ~/Album
   meshwork folder stop ~/Album        the files stay
-  meshwork folder confirm ~/Album     delete the missing files everywhere
-  meshwork folder undo ~/Album        or bring them back
+  meshwork folder confirm ~/Album     apply missing or old files to all machines
+  meshwork folder undo ~/Album        or return to the files of the mesh
   meshwork folder resolve ~/Album/letter.txt
   meshwork folder fetch ~/Album/holiday.mp4
   meshwork folder free ~/Album/holiday.mp4
@@ -55,9 +57,9 @@ pub(crate) enum FolderCommand {
     Resume(FolderArgs),
     /// End the sync of a folder: its files stay here and in the mesh
     Stop(FolderArgs),
-    /// Delete files in the mesh that are a large part of the folder
+    /// Apply the deletions or old files that the status asks about to all machines
     Confirm(FolderArgs),
-    /// Bring these files back instead
+    /// Return to the files of the mesh instead
     Undo(FolderArgs),
     /// Keep this version of a file, and delete the versions beside it
     Resolve(FolderFilesArgs),
@@ -152,8 +154,7 @@ pub(super) struct SyncedPath {
 }
 
 const RESTORE_NOTICED: &str = "a backup was restored here: its outdated files are in the trash";
-const RESTORE_ADVICE: &str =
-    "to go back on all machines, run `meshwork folder rewind`, or copy without dates: `cp -r`";
+const RESTORE_ADVICE: &str = "to go back on all machines, run `meshwork folder rewind`, or copy the files back without .meshwork";
 
 /// The interval at which a state is asked for.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -386,6 +387,7 @@ fn summary(folder: &FolderStatus) -> String {
         SyncState::Waiting if folder.undelivered => awaited(folder),
         SyncState::Waiting if folder.problem.is_some() => "waits for its disk".to_owned(),
         SyncState::Waiting => "waits for other members".to_owned(),
+        SyncState::Asking if folder.old_files.is_some() => "asks about old files".to_owned(),
         SyncState::Asking => "asks about deleted files".to_owned(),
         SyncState::Paused => "paused".to_owned(),
         SyncState::Failed => "not synced".to_owned(),
@@ -446,6 +448,7 @@ fn details(folder: &FolderStatus) -> Vec<String> {
         lines.push(format!("  {RESTORE_NOTICED}"));
         lines.push(format!("  {RESTORE_ADVICE}"));
     }
+    lines.extend(folder.old_files.iter().flat_map(question_about));
     if let Some(deleted) = &folder.deleted {
         lines.push(format!(
             "  {} of {} are missing here, such as {}",
@@ -480,6 +483,33 @@ fn details(folder: &FolderStatus) -> Vec<String> {
         let others = folder.problem_count - shown;
         lines.push(format!("  and {others} more are not in sync"));
     }
+    lines
+}
+
+/// Describes old files, and both answers.
+fn question_about(old: &OldFiles) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (count, paths, label) in [
+        (old.count, &old.files, "old, and only on this machine"),
+        (old.missing_count, &old.missing, "missing here"),
+    ] {
+        lines.extend(
+            paths
+                .iter()
+                .map(|path| format!("  {label}: {}", one_line(path))),
+        );
+        if let more @ 1.. = count.saturating_sub(paths.len() as u64) {
+            lines.push(format!("  {label}: {more} more"));
+        }
+    }
+
+    let (files, missing) = (counted(old.count, "old file"), old.missing_count);
+    lines.push(format!(
+        "  to send {files} to all machines, and delete {missing} there: `meshwork folder confirm`"
+    ));
+    lines.push(format!(
+        "  to move {files} to the trash, and follow the mesh: `meshwork folder undo`"
+    ));
     lines
 }
 

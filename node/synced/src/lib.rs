@@ -42,6 +42,7 @@ mod lending;
 mod list;
 mod lost_versions;
 mod managed;
+mod old_files;
 mod open;
 mod past;
 mod patterns;
@@ -56,6 +57,7 @@ mod quota;
 mod repair;
 mod requests;
 mod rewind;
+mod rewinding;
 mod runner;
 mod scan;
 mod send;
@@ -81,16 +83,17 @@ use meshwork_base::locked::Locked;
 use meshwork_base::platform::blocking;
 use meshwork_base::platform::real_path;
 use meshwork_folder::{FileForm, FolderPath};
-use meshwork_node::internals::files::FileRewind;
 use meshwork_node::internals::mesh::node_span;
 use meshwork_node::internals::mesh::{compare_with_servers, data_files, file_contents};
 use meshwork_node::{Mesh, RequestError};
 use meshwork_store::encryption::DataFiles;
 use meshwork_sync::{Key, Prefix};
-use open::{check_marker, id_of, open_beneath, text_of};
+use open::{OpenFolder, check_marker, id_of, open_beneath, text_of};
 pub use problem::FolderFailure;
 use requests::FolderRequest;
-pub use status::{DeletedFiles, FileProblem, FolderStatus, SyncState};
+pub use rewind::RewindPlan;
+pub use rewinding::RewindChanges;
+pub use status::{DeletedFiles, FileProblem, FolderStatus, OldFiles, SyncState};
 use tokio::sync::{Mutex, Notify, OnceCell};
 use tokio_util::sync::CancellationToken;
 pub use trash::{FolderTrash, TrashedFile};
@@ -124,9 +127,9 @@ pub enum FolderChange {
     Resume,
     /// End the sync. The files stay.
     Stop,
-    /// Delete files in the mesh, although they are a large part of the folder.
+    /// Delete files in the mesh, although they are a large part of the folder, or send old files.
     Confirm,
-    /// Bring these files back instead.
+    /// Return to the files of the mesh instead.
     Undo,
     /// Get the content of placeholders.
     Fetch,
@@ -260,18 +263,35 @@ impl SyncedFolders {
         folder: &Path,
         file: &str,
         at_ms: u64,
-    ) -> Result<Vec<(Key, FileRewind)>, FolderFailure> {
-        self.restore(mesh).await;
-        let path = follow_links(folder).await?;
-        let folder = self.folders.lock().get(&path).cloned();
-        let open = folder.ok_or(FolderFailure::Unknown(path))?.open();
-        let open = open.ok_or(FolderFailure::Closed)?;
+    ) -> Result<RewindPlan, FolderFailure> {
+        let open = self.opened(mesh, folder).await?;
 
         // A pause waits until no request uses the folder.
         let file = (!file.is_empty()).then(|| path_of(file)).transpose()?;
         let changes = open.rewind(file.as_ref(), at_ms);
         let changes = open.stop.run_until_cancelled(changes).await;
         changes.ok_or(FolderFailure::Closed)?
+    }
+
+    /// Carries out a rewind, and returns the files that were not changed, with the reasons.
+    ///
+    /// The rewind continues if the future is dropped.
+    pub async fn apply_rewind(
+        &self,
+        mesh: &Mesh,
+        folder: &Path,
+        changes: RewindChanges,
+    ) -> Result<Vec<(Key, String)>, FolderFailure> {
+        let open = self.opened(mesh, folder).await?;
+        off_runtime(move || open.apply_rewind(&changes)).await
+    }
+
+    async fn opened(&self, mesh: &Mesh, folder: &Path) -> Result<Arc<OpenFolder>, FolderFailure> {
+        self.restore(mesh).await;
+        let path = follow_links(folder).await?;
+        let folder = self.folders.lock().get(&path).cloned();
+        let open = folder.ok_or(FolderFailure::Unknown(path))?.open();
+        open.ok_or(FolderFailure::Closed)
     }
 
     /// Changes a folder. `files` are paths in it, for changes that concern files.
@@ -321,7 +341,7 @@ impl SyncedFolders {
                 return Ok(status);
             }
             FolderChange::Confirm | FolderChange::Undo => {
-                if folder.open().is_none() || status.deleted.is_none() {
+                if folder.open().is_none() || status.state != SyncState::Asking {
                     return Err(FolderFailure::NoQuestion);
                 }
                 folder.requests.add(match change == FolderChange::Confirm {

@@ -3,10 +3,12 @@
 //! Their fingerprints are in the data folder of the node, so that neither a restore of the synced
 //! folder nor the end of its sync removes them.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::fs::File;
 use std::io;
+use std::time::Duration;
 
+use meshwork_base::wall_clock::now_s;
 use meshwork_folder::{AgreedFile, Content, DiskFile, FolderAge, FolderPast, FolderPath};
 use meshwork_store::encryption::{DataFile, DataFiles};
 
@@ -17,6 +19,10 @@ use super::chosen::ChosenFiles;
 pub(super) struct PastVersions {
     pub(super) age: FolderAge,
     pub(super) chosen: ChosenFiles,
+    /// The old files that a user has confirmed, until they are sent.
+    pub(super) confirmed: BTreeSet<FolderPath>,
+    /// The time for which the mesh keeps the history of these files.
+    pub(super) history_period: Duration,
     known: HashSet<[u8; 8]>,
     /// The fingerprints that the file lacks.
     unsaved: Vec<[u8; 8]>,
@@ -113,7 +119,12 @@ impl FolderPast for PastVersions {
     }
 
     fn is_chosen(&self, file: &DiskFile) -> bool {
-        self.chosen.contains(file)
+        self.chosen.contains(file) || self.confirmed.contains(&file.path)
+    }
+
+    fn predates_history(&self, file: &DiskFile) -> bool {
+        let modified_s = u64::try_from(file.facts.modified_ns / 1_000_000_000).unwrap_or_default();
+        now_s().saturating_sub(modified_s) >= self.history_period.as_secs()
     }
 }
 

@@ -44,10 +44,13 @@ impl Planning {
             }
         }
         let (mut plan, omitted) = self.plan(&mut state);
-        if state.past.age == FolderAge::Restored {
-            state.restored_at = Some(SystemTime::now());
-        }
+        note_restore(&mut state, before, &plan);
+        let was_silent = state.old_files.is_empty();
         end_judging(&mut state, &plan, omitted);
+        if was_silent && !state.old_files.is_empty() {
+            let path = self.folder.folder.path().display();
+            tracing::warn!(%path, "a folder asks about old files: see `meshwork folder status`");
+        }
         self.share_modes(&mut state, &mut plan);
         wait_for_patterns(&mut plan.steps);
         let halves = halves_in(&plan.steps, &state, &self.folder.disk.rules);
@@ -137,9 +140,27 @@ impl Planning {
     }
 }
 
-/// Lets the folder count as current once all files from before the join or the restore are judged.
+/// Lets the status report a restore after which the newer files return without a question.
+fn note_restore(state: &mut FolderState, before: FolderAge, plan: &FolderPlan) {
+    let is_noticed = before == FolderAge::Current && state.past.age == FolderAge::Doubted;
+    if !plan.old_files.is_empty() {
+        state.restored_at = None;
+    } else if is_noticed || state.past.age == FolderAge::Restored {
+        state.restored_at = Some(SystemTime::now());
+    }
+}
+
+/// Lets the folder count as current, or ask about its old files, once all files from before the join
+/// or the restore are judged.
 fn end_judging(state: &mut FolderState, plan: &FolderPlan, omitted: OmittedSteps) {
+    if !state.old_files.is_empty() {
+        state.old_files.clone_from(&plan.old_files);
+        return;
+    }
     if state.past.age == FolderAge::Current {
+        if plan.steps.is_empty() && omitted.count == 0 && !plan.looks_again {
+            state.past.confirmed.clear();
+        }
         return;
     }
     let now = SystemTime::now();
@@ -152,10 +173,18 @@ fn end_judging(state: &mut FolderState, plan: &FolderPlan, omitted: OmittedSteps
         !(*begun..=now).contains(&time_of(file.facts.modified_ns / 1_000_000))
             && !state.failed.contains_key(&file.path)
     });
-    let may_continue = plan.looks_again || state.past.age == FolderAge::Restored;
+    let may_continue = plan.looks_again
+        || state.past.age == FolderAge::Restored
+        || state.past.age == FolderAge::Doubted && plan.old_files.is_empty();
     if is_pending || omitted.count > 0 || !state.is_mesh_complete {
         *last = now;
     } else if !(may_continue && last.elapsed().is_ok_and(|it| it < RESTORE_ENDS_AFTER)) {
-        (state.past.age, state.judging) = (FolderAge::Current, None);
+        state.judging = None;
+        state.old_files.clone_from(&plan.old_files);
+        state.past.age = if plan.old_files.is_empty() {
+            FolderAge::Current
+        } else {
+            FolderAge::Doubted
+        };
     }
 }

@@ -73,6 +73,9 @@ pub enum FolderFailure {
         "no server with the history of these files answers: see `meshwork status`, or restore single files with `meshwork undelete`"
     )]
     NoHistory,
+    /// A rewind names a key that is no file of its folder.
+    #[error("{0} is no file of this folder: pass the files of `GET /v1/folders/rewind`")]
+    OtherFolder(String),
     /// No synced folder has this path.
     #[error("{} is not in sync: see `meshwork folder list`", .0.display())]
     Unknown(PathBuf),

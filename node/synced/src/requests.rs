@@ -21,9 +21,9 @@ pub(super) struct FolderRequests {
 /// A request of a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum FolderRequest {
-    /// Delete the files in the mesh that the folder has asked about.
+    /// Apply the deletions or old files that the folder has asked about to the mesh.
     Confirm,
-    /// Bring these files back.
+    /// Return to the files of the mesh instead.
     Undo,
     /// Show a file, or all files in a folder, in this form. `None` is the synced folder itself.
     Show(Option<FolderPath>, FileForm),

@@ -11,6 +11,7 @@ use meshwork_base::platform::{OpenWriters, disk_time};
 use meshwork_crdt::ReplicaId;
 use meshwork_folder::{FolderAge, FolderPath, FolderPlan, FolderRecord, Step};
 use meshwork_node::internals::admin::follow_erasures;
+use meshwork_node::internals::files::history_period;
 use meshwork_store::file_value::INLINE_BYTES_MAX;
 use notify::RecommendedWatcher;
 use tokio::sync::watch;
@@ -427,6 +428,9 @@ impl FolderRunner {
         }
         times.is_outdated = false;
         times.planned = now;
+
+        let period = history_period(&self.folder.mesh, self.folder.target.namespace.clone()).await;
+        self.folder.state.lock().past.history_period = period.ok_or(FolderFailure::Stopped)?;
         let planning = Planning {
             folder: Arc::clone(&self.folder),
             on_demand_above: match self.options.is_on_demand {
@@ -468,7 +472,8 @@ impl FolderRunner {
             );
         }
         // Only a plan ends a join or a restore.
-        self.times.is_outdated |= state.is_mesh_complete && state.past.age != FolderAge::Current;
+        let is_judging = state.past.age != FolderAge::Current && state.old_files.is_empty();
+        self.times.is_outdated |= state.is_mesh_complete && is_judging;
         state.question = plan.question;
         state.progress.waiting = plan.waiting;
         if !state.failed.is_empty() {
@@ -539,11 +544,13 @@ impl FolderRunner {
         for request in self.requests.take() {
             match request {
                 FolderRequest::Confirm => {
-                    if let Some(question) = self.folder.state.lock().question.take() {
+                    let question = self.folder.state.lock().question.take();
+                    if let Some(question) = question.or_else(|| self.folder.confirm_old_files()) {
                         self.deletions.confirm(question);
                     }
                 }
                 FolderRequest::Undo => {
+                    self.folder.discard_old_files();
                     let question = self.folder.state.lock().question.take();
                     let deleted = question.map(|question| question.deleted);
                     // Without their records, the files are new ones of the mesh.

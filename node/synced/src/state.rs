@@ -6,7 +6,8 @@ use std::time::{Duration, SystemTime};
 
 use meshwork_folder::{
     AgreedFile, ChangedPaths, Content, DeletionQuestion, DiskFile, DiskRules, DiskTree, FileFacts,
-    FileForm, FileVersion, FolderPath, FolderRecord, FolderRecords, MeshTree, VersionId,
+    FileForm, FileVersion, FolderPath, FolderRecord, FolderRecords, MeshTree, OldFilesQuestion,
+    VersionId,
 };
 
 use super::change_times::ChangeTimes;
@@ -38,6 +39,7 @@ pub(super) struct FolderState {
     /// The names of files whose last fetch was given up for a later version.
     pub(super) overtaken: BTreeSet<FolderPath>,
     pub(super) question: Option<DeletionQuestion>,
+    pub(super) old_files: OldFilesQuestion,
     pub(super) progress: SyncProgress,
     /// Whether the system reports changed files.
     pub(super) is_watched: bool,

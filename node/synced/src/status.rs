@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use meshwork_folder::OldFilesQuestion;
 use serde::{Deserialize, Serialize};
 
 use super::list::ListedFolder;
@@ -69,6 +70,9 @@ pub struct FolderStatus {
     /// A large part of the folder was deleted. Its user has to confirm this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deleted: Option<DeletedFiles>,
+    /// The folder has old files that differ from the mesh. Its user has to confirm or discard them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old_files: Option<OldFiles>,
     /// The first hundred files with concurrent versions.
     pub conflicts: Vec<String>,
     /// The first hundred files that are not in sync, with the reasons.
@@ -88,7 +92,7 @@ pub enum SyncState {
     Working,
     /// The node has to reach other members first, to learn which files exist or to deliver changes.
     Waiting,
-    /// A large part of the folder was deleted, and its user has to confirm this.
+    /// The folder has old files, or a large part of it was deleted. Its user has to decide.
     Asking,
     /// A user has paused the sync.
     Paused,
@@ -106,6 +110,33 @@ pub struct DeletedFiles {
     pub of: u64,
     /// The first hundred paths.
     pub files: Vec<String>,
+}
+
+/// Files from a backup, or files of a joining folder that the mesh may have deleted long ago.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemas", derive(schemars::JsonSchema))]
+pub struct OldFiles {
+    /// Their number.
+    pub count: u64,
+    /// The first hundred paths.
+    pub files: Vec<String>,
+    /// The number of files that the folder has lost meanwhile, and that a confirmation deletes.
+    pub missing_count: u64,
+    /// The first hundred of their paths.
+    pub missing: Vec<String>,
+}
+
+impl OldFiles {
+    fn of(question: &OldFilesQuestion) -> Option<Self> {
+        let files = question.files.iter().take(LISTED_MAX);
+        let missing = question.missing.iter().take(LISTED_MAX);
+        (!question.is_empty()).then(|| Self {
+            count: question.files.len() as u64,
+            files: files.map(|it| it.0.to_string()).collect(),
+            missing_count: question.missing.len() as u64,
+            missing: missing.map(ToString::to_string).collect(),
+        })
+    }
 }
 
 /// A file that is not in sync.
@@ -156,6 +187,7 @@ impl FolderStatus {
             without_copies: false,
             restored: false,
             deleted: None,
+            old_files: None,
             conflicts: Vec::new(),
             problems: Vec::new(),
             problem_count: 0,
@@ -219,6 +251,7 @@ impl FolderStatus {
                     deleted.map(ToString::to_string).collect()
                 },
             }),
+            old_files: OldFiles::of(&state.old_files),
             conflicts: conflicts.take(LISTED_MAX).collect(),
             problems: problems.take(LISTED_MAX).collect(),
             problem_count,
@@ -228,7 +261,7 @@ impl FolderStatus {
 }
 
 fn state_of(state: &FolderState) -> SyncState {
-    if state.question.is_some() {
+    if state.question.is_some() || !state.old_files.is_empty() {
         return SyncState::Asking;
     }
     if !state.is_mesh_complete || state.progress.waiting > 0 || state.has_unread {

@@ -9,7 +9,7 @@ use crate::site::{Site, eventually};
 use crate::synced_folders::{Desk, until_equal};
 
 /// Starts a server that keeps a history and its address.
-fn server() -> Site {
+pub(crate) fn server() -> Site {
     let mut server = set_up(&["init", "--mesh", "home", "--name", "cellar", "--server"]);
     server.up();
     server
@@ -20,11 +20,11 @@ fn save(number: usize) -> String {
     format!("{number:>10}").repeat(3_000)
 }
 
-fn text(desk: &Desk, name: &str) -> String {
+pub(crate) fn text(desk: &Desk, name: &str) -> String {
     fs::read_to_string(desk.album.join(name)).unwrap_or_default()
 }
 
-fn now() -> String {
+pub(crate) fn now() -> String {
     humantime::format_rfc3339_millis(SystemTime::now()).to_string()
 }
 

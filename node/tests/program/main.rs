@@ -34,6 +34,7 @@ mod folder_household;
 mod folder_neighbours;
 mod folder_privacy;
 mod folder_recovery;
+mod folder_rewinds;
 mod folder_users;
 mod footprint;
 mod formats;

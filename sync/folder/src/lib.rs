@@ -58,7 +58,9 @@ pub use names::{
     DiskRules, NAME_BYTES_MAX, PLACEHOLDER, is_name_on_windows, placeholder_of, without_placeholder,
 };
 pub use path::{FolderPath, InvalidPath};
-pub use plan::{ChangedPaths, DeletionQuestion, FolderAge, FolderPast, FolderPlan, FolderView};
+pub use plan::{
+    ChangedPaths, DeletionQuestion, FolderAge, FolderPast, FolderPlan, FolderView, OldFilesQuestion,
+};
 pub use records::{FolderRecord, FolderRecords, RestoredRecords, SentFile};
 pub use step::{MovedFile, NewFile, NewVersion, Removal, Step};
 pub use trees::{

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use meshwork_crdt::internals::live_dots;
 use meshwork_crdt::{CausalContext, Object};
 use meshwork_membership::NodeId;
 use meshwork_sync::{Key, PastVersion, ReadError};
@@ -13,6 +14,7 @@ use meshwork_sync::{Key, PastVersion, ReadError};
 use super::entry::{VALUE_BYTES_MAX, files_in};
 use super::error::FileError;
 use crate::mesh::{Mesh, Options, RequestError};
+use crate::{PresentValue, UndeleteError};
 
 /// The change that returns a file to an earlier time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,30 +27,85 @@ pub enum FileRewind {
     Restore(u64),
     /// The file was created since.
     Delete,
+    /// The history does not show the state of the file at that time, so the file stays.
+    Unknown,
+    /// The file was moved here from a name that the rewind does not restore, so the file stays.
+    MovedIn,
 }
 
-/// Returns the change that gives a file its state at a time, in milliseconds since 1970.
+/// The evidence of the history about one file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RewindFinding {
+    /// The change that the file needs.
+    pub change: FileRewind,
+    /// Whether the change follows from the absence of a state, which a gap in the history would
+    /// explain as well.
+    pub is_inferred: bool,
+    /// The hashes of the contents to restore, or of those with which a new file began. Empty files
+    /// do not count.
+    pub contents: Vec<[u8; 32]>,
+}
+
+/// The result of a search in the history of a file.
+enum PastFile {
+    /// The latest state that was written by the time.
+    Found(PastVersion, Box<Object>),
+    /// The file was deleted by the time.
+    Deleted,
+    /// The history has only later states.
+    Absent,
+}
+
+/// Finds the change that gives a file its state at a time, in milliseconds since 1970.
 ///
 /// # Errors
 /// The file cannot be read, or the replicas with its history do not answer.
-pub async fn rewind_of(mesh: &Mesh, key: &Key, at_ms: u64) -> Result<FileRewind, FileError> {
+pub async fn rewind_of(mesh: &Mesh, key: &Key, at_ms: u64) -> Result<RewindFinding, FileError> {
     let since = CausalContext::new();
     let present = mesh.read_up_to(key, since, Options::default(), VALUE_BYTES_MAX);
     let present = present.await?.object;
     let is_file = !files_in(key, &present).is_empty();
     if was_written_by(&present, at_ms) || present.shows_value() && !is_file {
-        return Ok(FileRewind::Stays);
+        return Ok(RewindFinding {
+            change: FileRewind::Stays,
+            is_inferred: false,
+            contents: Vec::new(),
+        });
     }
 
-    Ok(match mesh.state_at(key, at_ms).await? {
-        None if is_file => FileRewind::Delete,
-        None => FileRewind::Stays,
-        Some((_, past)) if contents_of(key, &past) == contents_of(key, &present) => {
+    let mut oldest = present.clone();
+    let past = mesh.state_at(key, at_ms, &mut oldest).await?;
+    let change = match &past {
+        PastFile::Found(_, state) if contents_of(key, state) == contents_of(key, &present) => {
             FileRewind::Stays
         }
-        Some((id, _)) if is_file => FileRewind::Replace(id),
-        Some((id, _)) => FileRewind::Restore(id),
+        PastFile::Found(version, _) if is_file => FileRewind::Replace(version.id),
+        PastFile::Found(version, _) => FileRewind::Restore(version.id),
+        PastFile::Deleted | PastFile::Absent if !is_file => FileRewind::Stays,
+        PastFile::Absent if may_have_predecessor(&oldest) => FileRewind::Unknown,
+        PastFile::Deleted | PastFile::Absent => FileRewind::Delete,
+    };
+
+    let (is_inferred, state) = match past {
+        PastFile::Found(version, state) => (version.until_ms <= at_ms, *state),
+        PastFile::Deleted | PastFile::Absent => (true, oldest),
+    };
+    let files = files_in(key, &state).into_iter().filter(|it| it.bytes > 0);
+    Ok(RewindFinding {
+        change,
+        is_inferred,
+        contents: files.map(|it| it.root).collect(),
     })
+}
+
+/// Writes a state from the history over the present value of its key. The history need not have the
+/// state any more.
+///
+/// # Errors
+/// Those of [`Mesh::undelete`].
+pub async fn restore_past(mesh: &Mesh, key: &Key, past: PastVersion) -> Result<(), UndeleteError> {
+    let restored = mesh.restore_version(key, past, PresentValue::IsReplaced, Options::default());
+    restored.await.map(drop)
 }
 
 /// Returns the time for which a namespace keeps its history, or `None` if the node has stopped.
@@ -58,8 +115,13 @@ pub async fn history_period(mesh: &Mesh, namespace: String) -> Option<Duration> 
 }
 
 impl Mesh {
-    /// Returns the superseded state that a file had at a time, with its id.
-    async fn state_at(&self, key: &Key, at_ms: u64) -> Result<Option<(u64, Object)>, FileError> {
+    /// Searches for the state that a file had at a time. `oldest` becomes the first of the later states.
+    async fn state_at(
+        &self,
+        key: &Key,
+        at_ms: u64,
+        oldest: &mut Object,
+    ) -> Result<PastFile, FileError> {
         let (timeout, mut before_ms) = (Options::default().timeout, None);
         loop {
             let page = self.history(key, before_ms, timeout).await?;
@@ -67,17 +129,19 @@ impl Mesh {
 
             for version in page.versions {
                 if version.deleted && version.until_ms <= at_ms {
-                    return Ok(None);
+                    return Ok(PastFile::Deleted);
                 }
+
                 let state = self.whole_state(key, &version).await?;
                 if was_written_by(&state, at_ms) && !files_in(key, &state).is_empty() {
-                    return Ok(Some((version.id, state)));
+                    return Ok(PastFile::Found(version, Box::new(state)));
                 }
+                *oldest = state;
             }
 
             before_ms = page.before_ms;
             if before_ms.is_none() {
-                return Ok(None);
+                return Ok(PastFile::Absent);
             }
         }
     }
@@ -109,8 +173,15 @@ impl Mesh {
     }
 }
 
+/// Whether an earlier version may exist that no replica shows. The state names a write that never
+/// arrived, or a replaced write of another node, or the earlier version has expired.
+fn may_have_predecessor(state: &Object) -> bool {
+    let has_replaced_writer = state.version().replicas().len() > live_dots(state).replicas().len();
+    has_replaced_writer || !state.removed().is_empty() || state.expires_ms().is_some()
+}
+
 /// Whether a state has a version that was written by a time.
-fn was_written_by(state: &Object, at_ms: u64) -> bool {
+pub(crate) fn was_written_by(state: &Object, at_ms: u64) -> bool {
     let register = state.as_register();
     register.is_some_and(|it| it.siblings().any(|(_, hlc, _)| hlc.wall_ms() <= at_ms))
 }

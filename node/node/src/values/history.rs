@@ -11,6 +11,8 @@ use meshwork_sync::{
 use serde_bytes::ByteBuf;
 
 use crate::driver::NodeRequest;
+use crate::files::entry::files_in;
+use crate::files::rewind::was_written_by;
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::{ChangeError, NodeId};
 
@@ -191,6 +193,17 @@ impl Mesh {
         options: Options,
     ) -> Result<Undeleted, UndeleteError> {
         let version = self.find_version(key, wanted, options.timeout).await?;
+        self.restore_version(key, version, present, options).await
+    }
+
+    /// Writes a superseded state again.
+    pub(crate) async fn restore_version(
+        &self,
+        key: &Key,
+        version: PastVersion,
+        present: PresentValue,
+        options: Options,
+    ) -> Result<Undeleted, UndeleteError> {
         let object = version.object().ok_or(UndeleteError::Unwritable)?;
         let mut ops = object.rewrite_merged().ok_or(UndeleteError::Unwritable)?;
         let expires = expires_again(&object);
@@ -303,13 +316,14 @@ impl Mesh {
             }
         };
         let silent = silent.into_iter().collect();
-        let found = found.ok_or(UndeleteError::NotFound { silent })?;
-        if !found.object.is_empty() {
-            return Ok(found);
-        }
-        let whole = self.past_version(key, found.id, timeout).await?;
-        let silent = Vec::new();
-        whole.ok_or(UndeleteError::NotFound { silent })
+        let found = match found {
+            Some(found) if found.object.is_empty() => {
+                self.past_version(key, found.id, timeout).await?
+            }
+            found => found,
+        };
+        let found = found.filter(|it| !is_later_file(key, it, wanted));
+        found.ok_or(UndeleteError::NotFound { silent })
     }
 
     async fn ask_history(
@@ -324,6 +338,16 @@ impl Mesh {
         });
         Ok(asked.await.ok_or(RequestError::Stopped)??)
     }
+}
+
+/// Whether a state is a file that was written after the wanted time. The history then lacks the wanted
+/// version, or the file did not exist yet.
+fn is_later_file(key: &Key, found: &PastVersion, wanted: WantedVersion) -> bool {
+    let WantedVersion::At(at_ms) = wanted else {
+        return false;
+    };
+    let state = found.object().unwrap_or_default();
+    !files_in(key, &state).is_empty() && !was_written_by(&state, at_ms)
 }
 
 /// Returns the deadline of the restored value: that of the object, or none.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::bytes::Bytes;
-pub use meshwork_synced::{DeletedFiles, FileProblem, FolderStatus, SyncState};
+pub use meshwork_synced::{DeletedFiles, FileProblem, FolderStatus, OldFiles, SyncState};
 
 /// The synced folders of a node, in the order of their paths.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -19,6 +19,32 @@ pub struct SyncedFolderList {
 pub struct FolderRewind<F = RewoundFile> {
     /// The files that differ from their state at that time, in the order of their names.
     pub files: Vec<F>,
+    /// The files that stay as they are, although they may differ from their state at that time.
+    #[serde(default)]
+    pub kept: Vec<UnrewoundFile>,
+    /// The time from which the history has no gap, in milliseconds since 1970. If it is later than the
+    /// wanted time, or absent because a server cannot tell, `files` has no deletions, and may lack files
+    /// that were deleted since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub complete_since_ms: Option<u64>,
+}
+
+/// The result of a rewind.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct AppliedRewind {
+    /// The files whose change has failed or was skipped.
+    pub kept: Vec<UnrewoundFile>,
+}
+
+/// A file that a rewind leaves as it is.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct UnrewoundFile {
+    /// The key of the file.
+    pub key: Bytes<'static>,
+    /// The reason.
+    pub reason: String,
 }
 
 /// A file that differs from its state at an earlier time.
@@ -29,7 +55,7 @@ pub struct RewoundFile {
     pub key: Bytes<'static>,
     /// The change that the file needs.
     pub action: RewindAction,
-    /// The version to pass to `POST /v1/undelete`. Absent for `delete`.
+    /// The version in the history. Absent for `delete`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
 }

@@ -7,14 +7,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use meshwork_node::internals::files::FileRewind;
+use meshwork_sync::{InvalidKey, Key};
 use serde::Deserialize;
 
+use super::versions::version_id;
 use super::{Door, DoorFailure, Json, JsonResult, Parameters, Parsed, Path};
 use crate::answers::bytes::Bytes;
 use crate::answers::folders::{
-    FolderRewind, FolderStatus, RewindAction, RewoundFile, SyncedFolderList,
+    AppliedRewind, FolderRewind, FolderStatus, RewindAction, RewoundFile, SyncedFolderList,
+    UnrewoundFile,
 };
-use meshwork_synced::{FolderChange, FolderFailure, NewFolder, SyncedFolders};
+use meshwork_synced::{FolderChange, FolderFailure, NewFolder, RewindChanges, SyncedFolders};
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "FolderToSync"))]
@@ -57,6 +60,19 @@ pub(super) struct RewindQuery {
     /// The time, in milliseconds since 1970.
     at_ms: u64,
 }
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "RewindToApply"))]
+#[serde(deny_unknown_fields)]
+pub(super) struct RewindBody {
+    /// The full path of the folder.
+    folder: PathBuf,
+    /// The `files` of `GET /v1/folders/rewind`, or some of them.
+    files: Vec<RewoundFile>,
+}
+
+const STATE_UNKNOWN: &str = "the history does not show its state at that time";
+const MOVED_IN: &str = "it was moved here: rewind the whole folder to return it to its old name";
 
 /// The last parts of the paths of changes.
 pub(super) const CHANGES: &[&str] = &[
@@ -123,25 +139,78 @@ pub(super) async fn rewind(
     Parameters(asked): Parameters<RewindQuery>,
 ) -> JsonResult<FolderRewind> {
     let folders = folders_of(&door)?;
-    let changes = folders.rewind(&door.mesh, &asked.folder, &asked.file, asked.at_ms);
+    let plan = folders.rewind(&door.mesh, &asked.folder, &asked.file, asked.at_ms);
+    let plan = plan.await?;
 
-    let files = changes.await?.into_iter().filter_map(|(key, change)| {
-        let (action, version) = match change {
-            FileRewind::Stays => return None,
-            FileRewind::Replace(id) => (RewindAction::Replace, Some(id)),
-            FileRewind::Restore(id) => (RewindAction::Restore, Some(id)),
-            FileRewind::Delete => (RewindAction::Delete, None),
-        };
-        let name = [key.namespace().as_bytes(), b"/", key.name()].concat();
-        Some(RewoundFile {
-            key: Bytes(name.into()),
+    let (mut files, mut kept) = (Vec::new(), Vec::new());
+    for (key, change) in plan.files {
+        let rewound = |action, version: Option<u64>| RewoundFile {
+            key: bytes_of(&key),
             action,
             version: version.map(|id| format!("{id:016x}")),
-        })
-    });
+        };
+        match change {
+            FileRewind::Stays => {}
+            FileRewind::Replace(id) => files.push(rewound(RewindAction::Replace, Some(id))),
+            FileRewind::Restore(id) => files.push(rewound(RewindAction::Restore, Some(id))),
+            FileRewind::Delete => files.push(rewound(RewindAction::Delete, None)),
+            FileRewind::Unknown => kept.push(unrewound(&key, STATE_UNKNOWN)),
+            FileRewind::MovedIn => kept.push(unrewound(&key, MOVED_IN)),
+        }
+    }
+
     Ok(Json(FolderRewind {
-        files: files.collect(),
+        files,
+        kept,
+        complete_since_ms: plan.complete_since_ms,
     }))
+}
+
+pub(super) async fn apply_rewind(
+    door: Door,
+    Parsed(body): Parsed<RewindBody>,
+) -> JsonResult<AppliedRewind> {
+    let folders = folders_of(&door)?;
+
+    let mut changes = RewindChanges::default();
+    for file in body.files {
+        let key = key_of(&file.key)?;
+        if file.action == RewindAction::Delete {
+            changes.deletions.push(key);
+        } else {
+            let id = version_id(&file.version.unwrap_or_default())?;
+            changes.restores.push((key, id));
+        }
+    }
+
+    let failed = folders
+        .apply_rewind(&door.mesh, &body.folder, changes)
+        .await?;
+    let kept = failed.iter().map(|(key, reason)| unrewound(key, reason));
+    Ok(Json(AppliedRewind {
+        kept: kept.collect(),
+    }))
+}
+
+fn unrewound(key: &Key, reason: &str) -> UnrewoundFile {
+    UnrewoundFile {
+        key: bytes_of(key),
+        reason: reason.to_owned(),
+    }
+}
+
+fn bytes_of(key: &Key) -> Bytes<'static> {
+    Bytes(
+        [key.namespace().as_bytes(), b"/", key.name()]
+            .concat()
+            .into(),
+    )
+}
+
+fn key_of(Bytes(bytes): &Bytes<'_>) -> Result<Key, InvalidKey> {
+    let mut parts = bytes.splitn(2, |byte| *byte == b'/');
+    let namespace = String::from_utf8_lossy(parts.next().unwrap_or_default());
+    Key::new(&namespace, parts.next().unwrap_or_default())
 }
 
 fn folders_of(door: &Door) -> Result<Arc<SyncedFolders>, DoorFailure> {
@@ -161,6 +230,7 @@ impl From<FolderFailure> for DoorFailure {
             FolderFailure::Namespace(error) => error.into(),
             FolderFailure::Stopped => Self::stopped(),
             FolderFailure::NotAPath(_) => Self::bad("bad_folder", error),
+            FolderFailure::OtherFolder(_) => Self::bad("bad_body", error),
             FolderFailure::Missing(_) | FolderFailure::Unknown(_) => {
                 Self::missing("no_such_folder", error)
             }

@@ -18,6 +18,7 @@ mod documents;
 mod ended_rights;
 mod expiry;
 mod files;
+mod folder_rewinds;
 mod folders;
 mod follow;
 mod forms;
@@ -159,9 +160,13 @@ impl Home {
             .start()
             .await
             .unwrap();
+        Self::serve(folder, mesh, change)
+    }
+
+    fn serve(folder: tempfile::TempDir, mesh: Mesh, change: impl FnOnce(&mut HttpConfig)) -> Self {
         let mut config = HttpConfig {
             folder: folder.path().to_path_buf(),
-            listen: any,
+            listen: SocketAddr::from(([127, 0, 0, 1], 0)),
             faults: false,
         };
         change(&mut config);

@@ -211,8 +211,6 @@ async fn every_route_is_described_and_nothing_else_is() {
         for method in ["GET", "PUT", "POST", "DELETE", "PATCH"] {
             let body = match path.as_str() {
                 "/v1/leave" => r#"{"patience_s":9999999}"#,
-                // The route for changes of a folder reads its body before it refuses this word.
-                "/v1/folders/rewind" => r#"{"folder":"/a"}"#,
                 _ => "{}",
             };
             let known = match (path.as_str(), method) {

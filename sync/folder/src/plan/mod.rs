@@ -30,7 +30,7 @@ use crate::{
 };
 pub use changed::ChangedPaths;
 use compare::UserChange;
-pub use old_copies::{FolderAge, FolderPast};
+pub use old_copies::{FolderAge, FolderPast, OldFilesQuestion};
 
 /// Everything that a plan depends on.
 #[derive(Clone, Copy, Debug)]
@@ -61,6 +61,8 @@ pub struct FolderPlan {
     pub steps: Vec<Step>,
     /// So much of the folder was deleted that its user has to confirm the deletion in the mesh.
     pub question: Option<DeletionQuestion>,
+    /// Old files stay on this disk only, until the user decides about them.
+    pub old_files: OldFilesQuestion,
     /// Whether a file changed so recently that another change might not show yet. Scan the folder
     /// again some seconds later.
     pub looks_again: bool,

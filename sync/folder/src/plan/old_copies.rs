@@ -7,7 +7,11 @@
 //! * An unknown file that is older than the one in the mesh gets a name of its own.
 //! * A file that a restored folder lacks is not deleted, but fetched again.
 //!
-//! These are guesses, so none applies to a file that a user has restored by a command.
+//! A user may also copy old files back on purpose. If only the files suggest a restore, the folder
+//! therefore leaves them alone and asks. It also asks about the files of a joining folder that are
+//! older than the history, because the mesh may have deleted them.
+//!
+//! None of this applies to a file that a user has restored or confirmed by a command.
 
 use core::{fmt, mem};
 use std::collections::BTreeSet;
@@ -27,8 +31,27 @@ pub enum FolderAge {
     Current,
     /// The files without a record were there before the sync began.
     Joining,
-    /// The files were restored from a backup, but the records were not.
+    /// The folder was restored from a backup by mistake, or together with its records.
     Restored,
+    /// The folder has old files, and only its user knows whether they are wanted.
+    Doubted,
+}
+
+/// The differences from the mesh that wait for the decision of a user.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OldFilesQuestion {
+    /// The old files by their paths on the disk, with their contents.
+    pub files: Vec<(FolderPath, Content)>,
+    /// The agreed files that the folder lacks.
+    pub missing: Vec<FolderPath>,
+}
+
+impl OldFilesQuestion {
+    /// Whether there is nothing to decide.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.files.is_empty() && self.missing.is_empty()
+    }
 }
 
 /// The past of a folder, as far as its host knows it.
@@ -40,8 +63,13 @@ pub trait FolderPast: fmt::Debug {
     /// Whether a file with this name and content was in the mesh at some time.
     fn has_had(&self, name: &FolderPath, content: &Content) -> bool;
 
-    /// Whether a user has restored this file by a command, so that it is a change despite its age.
+    /// Whether a user has restored or confirmed this file, so that it is a change despite its age.
     fn is_chosen(&self, _file: &DiskFile) -> bool {
+        false
+    }
+
+    /// Whether a file is so old that the history of the mesh may lack its deletion.
+    fn predates_history(&self, _file: &DiskFile) -> bool {
         false
     }
 }
@@ -76,11 +104,17 @@ impl<'a> Planner<'a> {
         let is_unread = self
             .recorded()
             .any(|(known, file)| file.content.is_none() && is_backdated(known, file));
-        let age = match self.is_restored(&returned, &gone) {
-            true => FolderAge::Restored,
-            false => past.age(),
+        let age = match (past.age(), self.is_restored(&returned, &gone)) {
+            (age, false) => age,
+            (FolderAge::Current | FolderAge::Doubted, true) => FolderAge::Doubted,
+            // The records of a joining folder have come along with its files.
+            (FolderAge::Joining | FolderAge::Restored, true) => FolderAge::Restored,
         };
-        if age == FolderAge::Restored {
+
+        if age == FolderAge::Doubted {
+            let missing = self.gone.drain(..).map(|file| file.path.clone());
+            self.plan.old_files.missing.extend(missing);
+        } else if age == FolderAge::Restored {
             let absent = self
                 .gone
                 .drain(..)
@@ -96,23 +130,47 @@ impl<'a> Planner<'a> {
             for change in mem::take(&mut self.changes) {
                 let is_renamed = age == FolderAge::Joining && gone.contains(&change.content);
                 let (file, has_returned) = (change.file, returned.contains(&change.file.path));
-                match self.view.records.agreed.get(&self.slot(&file.path)) {
-                    Some(known)
-                        if age == FolderAge::Restored
-                            && (has_had(&change) || is_backdated(known, file)) =>
-                    {
+                let known = self.view.records.agreed.get(&self.slot(&file.path));
+                let is_outdated = known.map_or(has_returned, |known| {
+                    has_had(&change) || is_backdated(known, file)
+                });
+
+                match (known, age) {
+                    (_, FolderAge::Doubted) if is_outdated => self.ask_about(&change),
+                    (Some(known), FolderAge::Restored) if is_outdated => {
                         self.plan.steps.push(Step::Forget(known.path.clone()));
                     }
-                    None if has_returned && !is_renamed => self
-                        .plan
-                        .steps
-                        .push(Step::Remove(file.clone(), Removal::Trash)),
-                    None if !is_renamed => self.yield_name(change),
-                    Some(_) | None => self.changes.push(change),
+                    (None, _) if is_renamed => self.changes.push(change),
+                    (None, _) if is_outdated => {
+                        let removal = Step::Remove(file.clone(), Removal::Trash);
+                        self.plan.steps.push(removal);
+                    }
+                    (None, FolderAge::Joining | FolderAge::Doubted)
+                        if self.may_be_deleted(&change, past) =>
+                    {
+                        self.ask_about(&change);
+                    }
+                    (None, _) => self.yield_name(change),
+                    (Some(_), _) => self.changes.push(change),
                 }
             }
         }
         age
+    }
+
+    fn ask_about(&mut self, change: &UserChange<'_>) {
+        let file = (change.file.path.clone(), change.content);
+        self.plan.old_files.files.push(file);
+    }
+
+    /// Whether the mesh may have deleted a new file so long ago that its history lacks the deletion.
+    fn may_be_deleted(&self, change: &UserChange<'_>, past: &dyn FolderPast) -> bool {
+        // A directory has no date, and the patterns have to reach the other folders first.
+        let is_exempt = change.content == Content::DIRECTORY
+            || change.name.file_name() == IGNORE_FILE.as_bytes();
+        !is_exempt
+            && !self.view.mesh.contains_key(&change.name)
+            && past.predates_history(change.file)
     }
 
     /// Whether the disk shows the signs of a restore. One file that goes back to an earlier version

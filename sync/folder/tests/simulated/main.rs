@@ -199,6 +199,14 @@ fn plan(world: &RefCell<World>, on: usize) -> Option<Vec<Step>> {
     let is_judged = plan.steps.is_empty() && !plan.looks_again;
     machine.past.age = if is_judged { FolderAge::Current } else { age };
     machine.changed = changed;
+    if !plan.old_files.is_empty() {
+        // The user has restored the backup by mistake, and wants the newer files back.
+        machine.past.age = FolderAge::Restored;
+        plan = {
+            let view = machine.view(&mesh, &writers);
+            view.plan_changes(&mut all, &machine.past, &|_| true).0
+        };
+    }
     if let Some(question) = plan.question.take() {
         // The user either confirms the deletion, or wants the files back.
         if answer {

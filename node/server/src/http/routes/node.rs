@@ -21,7 +21,7 @@ use crate::answers::files::UploadList;
 #[cfg(test)]
 use crate::answers::fleet::{LeafLabels, LeafPage, LeafReplaced, TicketList};
 #[cfg(test)]
-use crate::answers::folders::{FolderRewind, FolderStatus, SyncedFolderList};
+use crate::answers::folders::{AppliedRewind, FolderRewind, FolderStatus, SyncedFolderList};
 #[cfg(test)]
 use crate::answers::links::{MeshLinkList, MeshLinkStatus};
 #[cfg(test)]
@@ -413,11 +413,20 @@ routes! {
         .answer::<FolderRewind>("The changes.")
         .fails(&[404, 409, 504]);
 
+    /// Return a synced folder to an earlier time
+    ///
+    /// The node restores the listed versions, and deletes files only if each restore has succeeded.
+    POST "/v1/folders/rewind" => folders::apply_rewind, Node, Machine, About::default()
+        .body::<folders::RewindBody>()
+        .answer::<AppliedRewind>("The files that were not changed.")
+        .fails(&[404, 409, 504]);
+
     /// Change the sync of a folder, or the files in it
     POST "/v1/folders/{word}" => folders::change, Node, Machine, About::default()
         .word(folders::CHANGES, "`stop` ends the sync, and the files stay. If a large part of the \
             folder was deleted, `confirm` deletes these files in the mesh, and `undo` brings them \
-            back. `fetch` gets the content of placeholders, and `free` lets files become \
+            back. If the folder has `old_files`, `confirm` sends them and deletes the missing files, \
+            and `undo` returns to the files of the mesh. `fetch` gets the content of placeholders, and `free` lets files become \
             placeholders. `resolve` keeps one version of a file, and deletes the others. `scan` \
             looks for changes now.")
         .body::<folders::ChangeBody>()
