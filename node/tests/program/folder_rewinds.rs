@@ -51,7 +51,8 @@ fn a_file_with_a_purged_history_does_not_count_as_new() {
     desk.change("echo good >purged; echo good >spoilt");
     let before = now();
     desk.change("echo edited >purged; echo bad >spoilt");
-    desk.site.ok(&["history", "photos/album/purged", "--purge"]);
+    desk.site
+        .ok(&["history", "photos/album/purged", "--purge", "--yes"]);
 
     let rewind = desk.rewind(&before);
     desk.site
