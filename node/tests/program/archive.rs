@@ -264,7 +264,7 @@ fn a_node_follows_by_its_settings_and_saves_its_last_writes() {
 #[ignore = "long"]
 fn a_follower_outlasts_an_outage_and_pruning_and_its_log_is_checked() {
     let site = Site::founded("one");
-    let mut follower = start(&site, "backup --to nas --follow");
+    let mut follower = start(&site, "backup --to nas --follow --keep 30d");
     until_saved(&site);
     let away = site.root.path().join("away");
     fs::rename(path(&site), &away).unwrap();

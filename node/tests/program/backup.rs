@@ -330,7 +330,7 @@ fn a_backup_that_other_tools_have_saved_restores_like_a_clean_one() {
     ] {
         fs::write(file, saved).unwrap();
         site.ok(&["put", "notes/ä", "spoilt"]);
-        let restored = site.run(&["restore", file]);
+        let restored = site.run(&["restore", file, "--yes"]);
         assert!(restored.status.success(), "{what}: {restored:?}");
         assert_eq!(site.ok(&["get", "notes/ä"]), "dîner 🍵", "{what}");
     }
