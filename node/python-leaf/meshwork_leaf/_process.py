@@ -49,7 +49,7 @@ class Handle:
         def release(_needs: object) -> None:
             free(pointer)
 
-        finalizer = weakref.finalize(self, submit, partial(release, needs))
+        finalizer = weakref.finalize(self, _submit_release, partial(release, needs))
         finalizer.atexit = False
 
     def __reduce__(self) -> NoReturn:
@@ -60,6 +60,8 @@ class _Process:
     def __init__(self) -> None:
         # Only this kind of queue is safe in a finalizer.
         self.tasks: queue.SimpleQueue[Callable[[], object]] = queue.SimpleQueue()
+        # A token for each queued release of a handle.
+        self.releases: set[object] = set()
         self.starting = threading.RLock()
         self.worker: threading.Thread | None = None
         self.leaves: weakref.WeakSet[Handle] = weakref.WeakSet()
@@ -89,7 +91,15 @@ class _Process:
     def finish_tasks(self) -> None:
         if self.worker not in (None, threading.current_thread()):
             done = threading.Event()
-            self.tasks.put(done.set)
+
+            # The release of a view may queue that of its leaf.
+            def finish() -> None:
+                if self.releases:
+                    self.tasks.put(finish)
+                else:
+                    done.set()
+
+            self.tasks.put(finish)
             # A task may close a dropped leaf.
             done.wait(CLOSE_S + PATIENCE_S)
 
@@ -149,6 +159,17 @@ def release_leaf(pointer: c_void_p) -> None:
 
 def submit(task: Callable[[], object]) -> None:
     _current.tasks.put(task)
+
+
+def _submit_release(release: Callable[[], object]) -> None:
+    token = object()
+    _current.releases.add(token)
+
+    def run() -> None:
+        _current.releases.discard(token)
+        release()
+
+    submit(run)
 
 
 def start_thread(target: Callable[[], object]) -> threading.Thread | None:

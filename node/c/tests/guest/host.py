@@ -11,6 +11,7 @@ import os
 import resource
 import signal
 import sys
+import warnings
 
 IS_LEAF = sys.argv[1] == "meshwork_leaf"
 # Arguments by the names of their parameters. All other parameters get a key.
@@ -39,6 +40,8 @@ class Host(logging.Handler):
         module = importlib.import_module(sys.argv[1])
         address = os.environ["ADDRESS"]
         if IS_LEAF:
+            # Some tests end without a member, and all demand an empty standard error.
+            warnings.simplefilter("ignore", module.UnsentWarning)
             self.opened = module.open(folder, os.environ["TICKET"], addresses=[address])
         else:
             self.opened = module.open(folder, "home", address)
