@@ -5,7 +5,7 @@
 name: meshwork
 
 x-node: &node
-  image: meshwork:${MESHWORK_VERSION:-0.4.0-dev}
+  image: meshwork:${MESHWORK_VERSION:-0.5.0-dev}
   restart: on-failure
   stop_grace_period: 60s
 

@@ -54,7 +54,7 @@ spec:
       securityContext: { runAsNonRoot: true, runAsUser: 7117, runAsGroup: 7117, fsGroup: 7117, fsGroupChangePolicy: OnRootMismatch, seccompProfile: { type: RuntimeDefault } }
       containers:
         - name: node
-          image: meshwork:0.4.0-dev
+          image: meshwork:0.5.0-dev
           command: [/bin/sh, -c]
           args: ["exec meshwork up --wait --advertise $HOSTNAME.meshwork:7117 --apps 0.0.0.0:7119 --in-clear"]
           ports:
