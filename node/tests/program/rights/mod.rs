@@ -206,7 +206,8 @@ fn start_mesh() -> (Site, Vec<(Site, &'static str)>) {
         .into_iter()
         .enumerate()
         .map(|(n, (options, rights))| {
-            let ticket = server.says(&format!("invite {options}"));
+            // With a partial list, a member would not know the tokens for other keys.
+            let ticket = server.says(&format!("invite {options} --member-list whole"));
             let member = start(&format!("join {ticket} --name m{n}"));
             server.does(&format!("backup {}", member.path("saved")));
             server.does(&format!("strong backup {}", member.path("strong")));
