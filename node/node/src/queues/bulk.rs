@@ -1,11 +1,14 @@
 //! Pushes many jobs at once.
 
 use std::collections::BTreeMap;
+use std::mem::take;
 use std::ops::Range;
 
 use meshwork_base::wall_clock;
+use tokio::task::yield_now;
 
 use super::handle::{JobQueue, NewJob, QueueError};
+use super::packing::RULES;
 use super::packs::TRANSACTION_BYTES;
 use super::records::{JobRecord, QueuePart};
 use crate::strong::Owner;
@@ -15,6 +18,12 @@ use crate::strong::records::{encode, put};
 const PACKS_AT_ONCE: usize = 32;
 /// Maximum number of single jobs in one transaction.
 const JOBS_AT_ONCE: usize = 120;
+/// The jobs that are in memory at the same time fill the packs that are written together.
+const ROUND_JOBS: usize = PACKS_AT_ONCE * RULES.pushed_together;
+const ROUND_BYTES: usize = PACKS_AT_ONCE * TRANSACTION_BYTES;
+/// The number of jobs after which other tasks get their turn. The heartbeats of the strong group
+/// may run on the same thread.
+const JOBS_PER_TURN: usize = 1_024;
 
 impl JobQueue {
     /// Adds many jobs in their order, and returns their numbers.
@@ -29,32 +38,56 @@ impl JobQueue {
         &self,
         jobs: impl IntoIterator<Item = J>,
     ) -> Result<Range<u64>, QueueError> {
-        let jobs = jobs.into_iter().map(Into::into).collect();
-        self.push_all_at(jobs, wall_clock::now_ms()).await
+        let jobs: Vec<NewJob> = jobs.into_iter().map(Into::into).collect();
+        self.push_all_at(jobs.iter().cloned(), wall_clock::now_ms())
+            .await
     }
 
+    /// Checks all jobs in a first pass, and writes them in a second one, so that only one round of
+    /// them is in memory.
     #[doc(hidden)]
     pub async fn push_all_at(
         &self,
-        jobs: Vec<NewJob>,
+        jobs: impl Iterator<Item = NewJob> + Clone,
         now_ms: u64,
     ) -> Result<Range<u64>, QueueError> {
-        let records = jobs.into_iter().map(|job| self.record(job, now_ms));
-        let mut records: Vec<JobRecord> = records.collect::<Result<_, _>>()?;
-        let count = u32::try_from(records.len()).unwrap_or(u32::MAX);
+        let mut count = 0_usize;
+        for job in jobs.clone() {
+            self.record(job, now_ms)?;
+            count += 1;
+            if count.is_multiple_of(JOBS_PER_TURN) {
+                yield_now().await;
+            }
+        }
         if count == 0 {
             return Ok(0..0);
         }
-        let numbers = self.draw(count, now_ms).await?;
-        for (record, number) in records.iter_mut().zip(numbers.clone()) {
-            record.number = number;
-        }
-        let max = *self.rules.run.end();
-        if records.len() > max && self.may_pack(now_ms).await {
-            self.push_packs(records, now_ms).await?;
-        } else {
-            for jobs in cut(&records, JOBS_AT_ONCE.min(2 * max)) {
-                self.push_records(jobs, now_ms).await?;
+
+        let drawn = u32::try_from(count).unwrap_or(u32::MAX);
+        let numbers = self.draw(drawn, now_ms).await?;
+        let run_max = *self.rules.run.end();
+        let in_packs = count > run_max && self.may_pack(now_ms).await;
+
+        let (mut round, mut bytes) = (Vec::new(), 0);
+        for (job, number) in jobs.zip(numbers.clone()) {
+            let record = self.record(job, now_ms)?;
+            bytes += record.bytes();
+            round.push(JobRecord { number, ..record });
+            if round.len().is_multiple_of(JOBS_PER_TURN) {
+                yield_now().await;
+            }
+            if round.len() < ROUND_JOBS && bytes < ROUND_BYTES && number + 1 < numbers.end {
+                continue;
+            }
+
+            let records = take(&mut round);
+            bytes = 0;
+            if in_packs {
+                self.push_packs(records, now_ms).await?;
+            } else {
+                for jobs in cut(&records, JOBS_AT_ONCE.min(2 * run_max)) {
+                    self.push_records(jobs, now_ms).await?;
+                }
             }
         }
         Ok(numbers)

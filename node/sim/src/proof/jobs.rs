@@ -99,7 +99,10 @@ impl World {
                 Some(job) if jobs.is_empty() => queue.push_at(job, self.true_ms()).await.map(drop),
                 last => {
                     jobs.extend(last);
-                    queue.push_all_at(jobs, self.true_ms()).await.map(drop)
+                    queue
+                        .push_all_at(jobs.into_iter(), self.true_ms())
+                        .await
+                        .map(drop)
                 }
             };
             let pushed = match pushed {
