@@ -164,7 +164,7 @@ impl BackupTransport for MeshTransport {
                 .backup_strong()
                 .await
                 .map_err(BackupError::unavailable)?;
-            let mut bytes = Vec::new();
+            let mut bytes = download.buffer();
             while let Some(part) = download.next().await.map_err(BackupError::unavailable)? {
                 bytes.extend(part);
             }

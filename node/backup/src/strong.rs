@@ -26,7 +26,7 @@ pub(crate) fn fetch(node: &BackupNode) -> Result<Option<Vec<u8>>, BackupError> {
         return Ok(None);
     }
     let bytes = node.transport.export_strong()?;
-    let backup = Backup::decode(&bytes).map_err(BackupError::unavailable)?;
+    let backup = Backup::decode_with(&bytes, |_| false).map_err(BackupError::unavailable)?;
     let is_unused =
         backup.namespaces.is_empty() && backup.sequences.is_empty() && backup.token.0 == 0;
     Ok((!is_unused).then_some(bytes))

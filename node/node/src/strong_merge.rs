@@ -96,7 +96,7 @@ impl<'a> StrongMerge<'a> {
     /// Restores only the namespaces and the keys of applications.
     pub async fn keys_only(mut self) -> Result<MergedStrong, StrongFailure> {
         if self.mode == StrongMergeMode::Add
-            && self.has_lost_nothing(&self.mesh.strong_state().await?)
+            && self.has_lost_nothing(&self.mesh.strong_state_with(|_| false).await?)
         {
             return Ok(self.report);
         }
@@ -129,6 +129,7 @@ impl<'a> StrongMerge<'a> {
             self.write_saved(&[MergeRule::IfAbsent, MergeRule::Greater, MergeRule::Union])
                 .await?;
             // Only a state after the advance shows all queues that have issued low numbers.
+            drop(present);
             present = self.mesh.strong_state().await?;
             self.restore_jobs(&present).await?;
             self.restore_sagas(&present).await?;

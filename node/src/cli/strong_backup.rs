@@ -89,7 +89,8 @@ pub(crate) fn backup(folder: &Path, args: &BackupArgs) -> Result<(), Failure> {
 /// Downloads the state of the strong group.
 pub(crate) fn fetch(door: &NodeClient) -> Result<Vec<u8>, Failure> {
     let (bytes, from) = door.fetch("strong/backup")?;
-    let mut read = Vec::new();
+    let announced = bytes.and_then(|it| usize::try_from(it).ok());
+    let mut read = Vec::with_capacity(announced.unwrap_or_default().min(BACKUP_BYTES_MAX));
     let progress = progress(bytes.unwrap_or_default());
     let copied = progress
         .wrap_read(from.take(BACKUP_BYTES_MAX as u64 + 1))

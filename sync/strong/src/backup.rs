@@ -80,8 +80,11 @@ const HASH_BYTES: usize = 32;
 pub(crate) struct Writer(Vec<u8>);
 
 impl Writer {
-    pub(crate) fn new(group: GroupId) -> Self {
-        Self([MAGIC, &[VERSION], &group.0].concat())
+    /// Begins a backup with room for this many bytes. A buffer that grows would exist twice.
+    pub(crate) fn new(group: GroupId, capacity: usize) -> Self {
+        let mut bytes = Vec::with_capacity(capacity);
+        bytes.extend([MAGIC, &[VERSION], &group.0].concat());
+        Self(bytes)
     }
 
     pub(crate) fn put<T: Serialize + ?Sized>(mut self, value: &T) -> Self {
@@ -107,7 +110,7 @@ impl Backup {
     #[doc(hidden)]
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        Writer::new(self.group)
+        Writer::new(self.group, 0)
             .put(&self.revision)
             .put(&self.token)
             .list(self.namespaces.iter())
@@ -123,6 +126,12 @@ impl Backup {
     /// # Errors
     /// [`ReadBackup`].
     pub fn decode(bytes: &[u8]) -> Result<Self, ReadBackup> {
+        Self::decode_with(bytes, |_| true)
+    }
+
+    /// Checks a whole backup, and decodes only the wanted ones of its keys.
+    #[doc(hidden)]
+    pub fn decode_with(bytes: &[u8], is_wanted: fn(&Key) -> bool) -> Result<Self, ReadBackup> {
         let rest = bytes.strip_prefix(MAGIC).ok_or(ReadBackup::NoBackup)?;
         match rest.first() {
             Some(&VERSION) => {}
@@ -137,13 +146,13 @@ impl Backup {
             return Err(ReadBackup::Damaged);
         }
         let body = body.get(MAGIC.len() + 1..).unwrap_or_default();
-        read(body).ok_or(ReadBackup::Malformed)
+        read(body, is_wanted).ok_or(ReadBackup::Malformed)
     }
 }
 
 /// Decodes the items one by one, and checks each before the next. Invalid input can therefore take
 /// little more memory than its own size.
-fn read(mut rest: &[u8]) -> Option<Backup> {
+fn read(mut rest: &[u8], is_wanted: fn(&Key) -> bool) -> Option<Backup> {
     let (group, body) = rest.split_first_chunk()?;
     rest = body;
     let mut backup = Backup {
@@ -176,17 +185,20 @@ fn read(mut rest: &[u8]) -> Option<Backup> {
         }
         backup.sequences.insert(key, last);
     }
-    let mut room = KEYS_BYTES_MAX;
+    let (mut room, mut last) = (KEYS_BYTES_MAX, None);
     for _ in 0..count(&mut rest, usize::MAX)? {
         let (key, found): (Key, Found) = take(&mut rest)?;
-        let next = backup.keys.last().is_none_or(|(last, _)| *last < key);
+        let next = last.is_none_or(|last| last < key);
         let known = backup.namespaces.contains(key.namespace()) && key.check().is_ok();
         let fits = found.value.len() <= VALUE_BYTES_MAX && found.revision <= backup.revision;
         if !next || !known || !fits {
             return None;
         }
         room = room.checked_sub(bytes_of(&key, found.value.len()))?;
-        backup.keys.push((key, found));
+        if is_wanted(&key) {
+            backup.keys.push((key.clone(), found));
+        }
+        last = Some(key);
     }
     rest.is_empty().then_some(backup)
 }

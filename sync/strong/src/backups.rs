@@ -42,6 +42,8 @@ impl Backups {
         if self.held.as_ref().is_some_and(of_another) {
             return None;
         }
+        // The previous backup goes first, so that two of them are never in memory.
+        self.held = None;
         let bytes = group.state().backup(group.log().head.group);
         let begun = Finding::Backup {
             backup: asker.1,

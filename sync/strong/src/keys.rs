@@ -7,8 +7,8 @@ use meshwork_sync::Key;
 use serde::{Deserialize, Serialize};
 
 use super::command::{
-    Branch, Condition, Found, Full, KeyOp, Outcome, Owner, Refusal, Revision, SessionId, TooLarge,
-    Transaction,
+    Branch, Condition, Found, Full, KeyOp, Outcome, Owner, Refusal, Request, Revision, SessionId,
+    TooLarge, Transaction,
 };
 use super::locks::Locks;
 use super::table::Table;
@@ -170,14 +170,7 @@ impl Keys {
                 more += bytes_of(key, value.len());
             }
         }
-        let size = written.max(found);
-        if size > TRANSACTION_BYTES_MAX {
-            return Err(Refusal::TooLarge {
-                what: TooLarge::Values,
-                size,
-                max: TRANSACTION_BYTES_MAX,
-            });
-        }
+        check_values(written.max(found))?;
         if more > 0 && self.bytes + more > KEYS_BYTES_MAX {
             return Err(Refusal::Full(Full::Bytes));
         }
@@ -220,6 +213,48 @@ impl Keys {
         }
         old.found
     }
+}
+
+impl Request {
+    /// Refuses a request whose size is beyond a limit in every state of the group. A client calls
+    /// this first, because the group would refuse it only after writing it to the log of each voter.
+    #[doc(hidden)]
+    pub fn check_size(&self) -> Result<(), Refusal> {
+        let Self::Transact(transaction) = self else {
+            return Ok(());
+        };
+        check_steps(transaction)?;
+        for condition in &transaction.conditions {
+            if let Condition::Value {
+                value: Some(value), ..
+            } = condition
+            {
+                check_value(value)?;
+            }
+        }
+        for ops in [&transaction.then, &transaction.otherwise] {
+            let mut written = 0;
+            for op in ops {
+                if let KeyOp::Put { value, .. } = op {
+                    check_value(value)?;
+                    written += value.len();
+                }
+            }
+            check_values(written)?;
+        }
+        Ok(())
+    }
+}
+
+const fn check_values(size: usize) -> Result<(), Refusal> {
+    if size > TRANSACTION_BYTES_MAX {
+        return Err(Refusal::TooLarge {
+            what: TooLarge::Values,
+            size,
+            max: TRANSACTION_BYTES_MAX,
+        });
+    }
+    Ok(())
 }
 
 fn check_steps(transaction: &Transaction) -> Result<(), Refusal> {

@@ -291,11 +291,25 @@ impl State {
     /// Never: memory grows as needed.
     #[must_use]
     pub fn snapshot(&self) -> Vec<u8> {
+        let buffer = |version| {
+            let mut bytes = Vec::with_capacity(self.encoded_bytes());
+            bytes.push(version);
+            bytes
+        };
         let encoded = match self.sequences_after {
-            0 => postcard::serialize_with_flavor(&self.kept, vec![SNAPSHOT_VERSION]),
-            after => postcard::serialize_with_flavor(&(&self.kept, after), vec![RECOVERED_VERSION]),
+            0 => postcard::serialize_with_flavor(&self.kept, buffer(SNAPSHOT_VERSION)),
+            after => {
+                postcard::serialize_with_flavor(&(&self.kept, after), buffer(RECOVERED_VERSION))
+            }
         };
         encoded.expect("encoding into a growing vector cannot fail")
+    }
+
+    /// Returns a generous estimate of the length of a snapshot or a backup. A buffer that grows
+    /// exists twice while it moves, whereas its unused end takes no memory.
+    fn encoded_bytes(&self) -> usize {
+        let staged = self.kept.staging.as_ref().map_or(0, |it| it.bytes.len());
+        (self.stored_bytes() + staged) / 8 * 9
     }
 
     /// Moves all counters ahead, for a group that continues from one voter's copy of a lost group.
@@ -327,7 +341,7 @@ impl State {
 
     /// Encodes a backup of the state: see [`Backup`].
     pub fn backup(&self, group: GroupId) -> Vec<u8> {
-        Writer::new(group)
+        Writer::new(group, self.encoded_bytes())
             .put(&self.kept.revision)
             .put(&self.last_token())
             .list(self.kept.namespaces.iter())

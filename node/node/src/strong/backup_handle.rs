@@ -8,8 +8,8 @@ use tokio::sync::{oneshot, watch};
 use super::handle::{StrongFailure, unexpected};
 use super::restores::STEP_TIMEOUT;
 use super::{
-    Finding, Outcome, PART_BYTES, Query, Request, ResetStrong, ResumeStrong, Revision, SessionId,
-    StrongDone, StrongError, StrongRequest,
+    BACKUP_BYTES_MAX, Finding, Outcome, PART_BYTES, Query, Request, ResetStrong, ResumeStrong,
+    Revision, SessionId, StrongDone, StrongError, StrongRequest,
 };
 use crate::mesh::{Mesh, RequestError};
 
@@ -151,6 +151,14 @@ impl StrongBackup {
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// Returns an empty buffer that holds the whole backup without growing.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn buffer(&self) -> Vec<u8> {
+        let bytes = usize::try_from(self.bytes).unwrap_or(usize::MAX);
+        Vec::with_capacity(bytes.min(BACKUP_BYTES_MAX))
     }
 
     /// Downloads the next part, of up to 256 KiB.

@@ -117,6 +117,9 @@ impl Mesh {
         request: StrongRequest,
         timeout: Duration,
     ) -> Result<StrongDone, StrongFailure> {
+        if let StrongRequest::Do(change) | StrongRequest::In(_, change) = &request {
+            change.check_size().map_err(StrongError::Refused)?;
+        }
         self.check_ordinary(&request, timeout).await?;
         let ask = |timeout, answer| NodeRequest::Strong {
             request: request.clone(),

@@ -69,19 +69,31 @@ impl Mesh {
     pub async fn sequences(&self) -> Result<Vec<SequenceStatus>, StrongFailure> {
         self.find_strong(Query::Get(Vec::new()), STRONG_TIMEOUT)
             .await?;
-        Ok(sequences_in(&self.strong_state().await?))
+        let state = self.strong_state_with(|key| key.namespace() == RESTORES);
+        Ok(sequences_in(&state.await?))
     }
 
     /// Fetches the whole state of the group.
     pub(crate) async fn strong_state(&self) -> Result<Backup, StrongFailure> {
+        self.strong_state_with(|_| true).await
+    }
+
+    /// Fetches the state of the group, and keeps only the wanted keys.
+    pub(crate) async fn strong_state_with(
+        &self,
+        is_wanted: fn(&Key) -> bool,
+    ) -> Result<Backup, StrongFailure> {
         // Unlike a backup, a read waits for the first leader of a new group.
         self.find_strong(Query::Get(Vec::new()), STEP_TIMEOUT)
             .await?;
-        let (mut download, mut bytes) = (self.backup_strong().await?, Vec::new());
+        let mut download = self.backup_strong().await?;
+        let mut bytes = download.buffer();
         loop {
             match download.next().await {
                 Ok(Some(part)) => bytes.extend(part),
-                Ok(None) => return Backup::decode(&bytes).map_err(|_damaged| unexpected()),
+                Ok(None) => {
+                    return Backup::decode_with(&bytes, is_wanted).map_err(|_damaged| unexpected());
+                }
                 Err(FetchBackup::Gone) => return Err(StrongError::Unavailable.into()),
                 Err(FetchBackup::Request(error)) => return Err(error),
             }
