@@ -233,6 +233,7 @@ pub mod transfer {
 
 pub mod values {
     pub use crate::values::json::answers::{KeyAnswer, KeyValue, ListElement, ValueOrigin};
+    pub use crate::values::json::size::{JsonSize, update_record};
     pub use crate::values::json::values::{
         ShownValue, ValueReader, is_slow, shown_key, shown_values,
     };

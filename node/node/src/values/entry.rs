@@ -10,6 +10,7 @@ use meshwork_sync::{
 };
 
 use super::change::{Answered, ChangeError};
+use super::json::size::update_record;
 use crate::keys::change_of;
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::values::questions::{self, FieldPath};
@@ -201,7 +202,7 @@ impl ValueEntry {
         );
         let update = move |draft: &mut Draft<'_>| {
             if is_key {
-                draft.update_record(&update)
+                update_record(draft, &update)
             } else {
                 Err(ApplyOp::NoRecord)
             }

@@ -7,12 +7,11 @@ use axum::extract::{FromRequest, Request};
 use axum::http::{HeaderMap, header};
 use bytes::Bytes;
 use meshwork_node::internals::driver::{FREE_BYTES, Taken};
-use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout};
 
 use super::answer::taken_by;
 use super::files::next_data;
-use super::{request, text};
+use super::request;
 use crate::failure::{DoorFailure, FailureClass};
 
 /// The longest body in bytes: the largest value, as base64 within JSON.
@@ -46,11 +45,8 @@ impl PacedBody {
     }
 }
 
-/// The bytes of a body.
+/// The bytes of a body. A route that parses them as JSON takes a [`JsonBody`](super::JsonBody).
 pub(super) struct Whole(pub(super) Vec<u8>);
-
-/// A body in JSON with any `Content-Type`. An empty body is the same as `{}`.
-pub(super) struct Parsed<T>(pub(super) T);
 
 impl<S: Sync> FromRequest<S> for Whole {
     type Rejection = DoorFailure;
@@ -68,15 +64,6 @@ impl<S: Sync> FromRequest<S> for Whole {
         let for_room = request::patience(&parts.uri);
         taken.take(bytes.unwrap_or_default(), for_room).await?;
         collect(body, bytes, &taken, for_room).await.map(Self)
-    }
-}
-
-impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Parsed<T> {
-    type Rejection = DoorFailure;
-
-    async fn from_request(request: Request, state: &S) -> Result<Self, DoorFailure> {
-        let Whole(body) = Whole::from_request(request, state).await?;
-        text::parse(&body).map(Self)
     }
 }
 

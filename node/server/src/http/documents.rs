@@ -21,7 +21,7 @@ use super::keys::acknowledge;
 use super::marks::{self, Marking};
 use super::patch::{DocumentPatch, value_at};
 use super::request::{KeyRequest, Part};
-use super::{DoorFailure, Json, Whole, text};
+use super::{DoorFailure, Json, JsonBody, Whole};
 use crate::answers::documents::{DocumentAnswer, DocumentEdited, DocumentField, DocumentReport};
 use crate::failure::FailureClass;
 
@@ -141,7 +141,10 @@ fn answer(text: &mut Text) -> DocumentAnswer {
 
 pub(super) async fn post(asked: KeyRequest, Whole(body): Whole) -> Result<Response, DoorFailure> {
     match asked.part {
-        Part::Whole => edit_text(&asked, text::parse(&body)?).await,
+        Part::Whole => {
+            let edit = JsonBody::admit(body, &asked.taken).await?.parse()?;
+            edit_text(&asked, edit).await
+        }
         Part::Chunks if body.is_empty() => {
             let message = "the body is empty: send the chunk as the body";
             Err(DoorFailure::bad("bad_chunk", message))
@@ -154,7 +157,7 @@ pub(super) async fn post(asked: KeyRequest, Whole(body): Whole) -> Result<Respon
     }
 }
 
-pub(super) async fn patch(asked: KeyRequest, Whole(body): Whole) -> Result<Response, DoorFailure> {
+pub(super) async fn patch(asked: KeyRequest, body: JsonBody) -> Result<Response, DoorFailure> {
     let edit = Edit {
         patch: Some(DocumentPatch::parse(&body)?),
         ..Edit::default()

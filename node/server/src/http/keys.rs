@@ -3,14 +3,14 @@
 use axum::response::{IntoResponse, Response};
 use meshwork_crdt::{ApplyOp, Draft, Kind, Op, RecordUpdate};
 use meshwork_node::internals::strong::revision_of;
-use meshwork_node::internals::values::{Question, ValueReader, is_slow, shown_key};
+use meshwork_node::internals::values::{Question, ValueReader, is_slow, shown_key, update_record};
 use meshwork_sync::Written;
 
 use super::answer::{found_bytes, json};
 use super::changes::{Asked, answer_list, change_failure};
 use super::request::{KeyQuery, KeyRequest, Parameters, is_one};
 use super::watch::whole;
-use super::{DoorFailure, Json, JsonResult, Parsed, Whole};
+use super::{DoorFailure, Json, JsonBody, JsonResult, Parsed, Whole};
 use crate::answers::keys::{Acknowledged, ChangeAnswer};
 
 pub(super) async fn get(asked: KeyRequest) -> Result<Response, DoorFailure> {
@@ -70,11 +70,11 @@ async fn replace(asked: &KeyRequest, op: Op) -> JsonResult<Acknowledged> {
 pub(super) async fn update(
     asked: KeyRequest,
     Parameters(query): Parameters<KeyQuery>,
-    Whole(fields): Whole,
+    fields: JsonBody,
 ) -> JsonResult<Acknowledged> {
     let update = match is_one("merge", query.merge)? {
-        true => RecordUpdate::of_merge_patch(&fields),
-        false => RecordUpdate::of_fields(&fields),
+        true => RecordUpdate::of_merge_patch(fields.bytes()),
+        false => RecordUpdate::of_fields(fields.bytes()),
     };
     if update == Err(ApplyOp::NoRecord) {
         let message = "the body must be a JSON object with the fields to write";
@@ -86,7 +86,7 @@ pub(super) async fn update(
         ..update?
     };
     update.check()?;
-    acknowledge_change(&asked, move |draft| draft.update_record(&update)).await
+    acknowledge_change(&asked, move |draft| update_record(draft, &update)).await
 }
 
 async fn acknowledge_change(

@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 
 use super::request::{KeyRequest, options};
 use super::session::SessionMesh;
-use super::{DoorFailure, Json, JsonResult, KeyPath, Parameters, Whole, text};
+use super::{DoorFailure, Json, JsonBody, JsonResult, KeyPath, Parameters};
 use crate::answers::logs::{AppendedEntry, EntriesPage, ListedEntry};
 
 #[derive(Deserialize)]
@@ -23,12 +23,12 @@ pub(super) struct EntriesQuery {
     timeout_ms: Option<u64>,
 }
 
-pub(super) async fn append(asked: KeyRequest, Whole(body): Whole) -> JsonResult<AppendedEntry> {
-    if body.is_empty() {
+pub(super) async fn append(asked: KeyRequest, body: JsonBody) -> JsonResult<AppendedEntry> {
+    if body.bytes().is_empty() {
         let message = "the body is empty: send the entry as JSON";
         return Err(DoorFailure::bad("bad_json", message));
     }
-    let value: Box<RawValue> = text::parse(&body)?;
+    let value: Box<RawValue> = body.parse()?;
     let Appended {
         id, acknowledged, ..
     } = asked.append(value).await?;

@@ -42,6 +42,7 @@ mod gate;
 mod guard;
 pub(crate) mod hangs;
 mod headers;
+mod json_body;
 mod keeping;
 mod keys;
 mod lasting;
@@ -93,7 +94,6 @@ mod strong_request;
 mod strong_txn;
 mod strong_watch;
 mod tally;
-mod text;
 mod tokens;
 mod topics;
 mod two_phase;
@@ -106,7 +106,8 @@ mod watch;
 mod webdav;
 
 use answer::{Json, JsonResult};
-use body::{Parsed, Whole};
+use body::Whole;
+use json_body::{JsonBody, Parsed};
 #[doc(hidden)]
 pub use ops::op_to_json;
 use request::{KeyPath, Parameters, Path};

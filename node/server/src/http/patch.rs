@@ -14,8 +14,8 @@ use meshwork_node::internals::values::contents::{DEPTH_MAX, object, shown_member
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 
+use super::JsonBody;
 use super::contents::{scalar, update};
-use super::text;
 use crate::failure::DoorFailure;
 
 /// The changes of some fields.
@@ -73,13 +73,17 @@ const WORK_MAX: usize = 1 << 18;
 
 impl DocumentPatch {
     /// Parses a body. An array is a JSON Patch, whatever the `Content-Type` is.
-    pub(super) fn parse(body: &[u8]) -> Result<Self, DoorFailure> {
-        match text::parse(body)? {
+    pub(super) fn parse(body: &JsonBody) -> Result<Self, DoorFailure> {
+        match body.parse()? {
             Json::Object(fields) => Ok(Self::Merge(fields)),
             Json::Array(steps) if steps.len() > STEPS_MAX => Err(DoorFailure::too_large(format!(
                 "a patch can have at most {STEPS_MAX} steps: send several patches"
             ))),
-            Json::Array(_) => text::parse(body).map(Self::Steps),
+            Json::Array(steps) => {
+                // The second pass finds repeated fields, and must not double the memory.
+                drop(steps);
+                body.parse().map(Self::Steps)
+            }
             Json::Null | Json::Bool(_) | Json::Number(_) | Json::String(_) => {
                 let message = "a patch is an object with new values, or an array of steps";
                 Err(DoorFailure::bad("bad_json", message))
@@ -384,7 +388,7 @@ mod tests {
     use super::*;
 
     fn patch(doc: &mut AutoCommit, patch: &Json) -> Result<Json, &'static str> {
-        let patch = DocumentPatch::parse(patch.to_string().as_bytes());
+        let patch = DocumentPatch::parse(&JsonBody::of(patch));
         let applied = patch.and_then(|patch| patch.apply(doc));
         applied.map_err(|failure| failure.code)?;
         Ok(value_at(doc, "").unwrap())

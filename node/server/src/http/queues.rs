@@ -7,13 +7,16 @@ use axum::response::Response;
 use meshwork_base::locked::Locked;
 use meshwork_base::wall_clock;
 use meshwork_node::internals::quotas::admit_jobs;
-use meshwork_node::queues::{Job, JobOutcome, JobWorker, NewJob, QueueError, QueueStatus};
+use meshwork_node::queues::{
+    Job, JobOutcome, JobWorker, NewJob, QUEUE_JOBS_MAX, QueueError, QueueStatus,
+};
 use meshwork_sync::Key;
 use serde::Deserialize;
 use tokio::sync::oneshot;
+use tokio::task::yield_now;
 
 use super::events::{Events, KEEP_ALIVE, LINGER, event, hold_place, stream};
-use super::{Door, DoorFailure, Json, JsonResult, Parameters, Parsed, Path, Whole, text};
+use super::{Door, DoorFailure, Json, JsonBody, JsonResult, Parameters, Parsed, Path, Whole};
 use crate::answers::bytes::Bytes;
 use crate::answers::queues::{
     JobAdded, JobEnd, JobEvent, JobSetAside, JobsAdded, QueueAnswer, QueueNames,
@@ -97,6 +100,20 @@ struct HandedOut {
     name: JobName,
 }
 
+/// The lines of a body that are not empty, without their line ends.
+#[derive(Clone)]
+struct JobLines<'a>(&'a [u8]);
+
+/// A job for each line. The jobs are built on demand, because each has a copy of its group.
+#[derive(Clone)]
+struct LineJobs<'a> {
+    lines: JobLines<'a>,
+    asked: &'a PushQuery,
+}
+
+/// The number of lines after which other tasks get their turn.
+const LINES_PER_TURN: u64 = 4_096;
+
 pub(super) async fn show(door: Door, Path(queue): Path<String>) -> JsonResult<QueueAnswer> {
     let queue = door.mesh.queue(&queue)?;
     let status = queue.status().await?;
@@ -146,13 +163,25 @@ pub(super) async fn push_lines(
     Parameters(asked): Parameters<PushQuery>,
     Whole(lines): Whole,
 ) -> JsonResult<JobsAdded> {
-    let lines = lines.split(|byte| *byte == b'\n');
-    let lines = lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line));
-    let jobs = lines.filter(|line| !line.is_empty());
-    let bytes = jobs.clone().map(|line| asked.bytes_of(line)).sum();
+    let mut bytes = 0;
+    for (line, count) in JobLines(&lines).zip(1..) {
+        if count > QUEUE_JOBS_MAX {
+            let message = format!("a request can push at most {QUEUE_JOBS_MAX} jobs: send several");
+            return Err(DoorFailure::too_large(message));
+        }
+        bytes = asked.bytes_of(line).saturating_add(bytes);
+        if count % LINES_PER_TURN == 0 {
+            yield_now().await;
+        }
+    }
     admit(&door, &queue, bytes).await?;
-    let jobs: Vec<NewJob> = jobs.map(|line| asked.job(line.to_vec())).collect();
-    let numbers = door.mesh.queue(&queue)?.push_all(jobs).await?;
+
+    let jobs = LineJobs {
+        lines: JobLines(&lines),
+        asked: &asked,
+    };
+    let queue = door.mesh.queue(&queue)?;
+    let numbers = queue.push_all_at(jobs, wall_clock::now_ms()).await?;
     Ok(Json(JobsAdded {
         jobs: numbers.end - numbers.start,
         first: numbers.start,
@@ -166,6 +195,28 @@ pub(super) async fn set(
 ) -> JsonResult<Done> {
     door.mesh.queue(&queue)?.set_max(max).await?;
     Ok(Json(Done {}))
+}
+
+impl<'a> Iterator for JobLines<'a> {
+    type Item = &'a [u8];
+
+    fn next(&mut self) -> Option<&'a [u8]> {
+        while let [b'\n', rest @ ..] | [b'\r', b'\n', rest @ ..] = self.0 {
+            self.0 = rest;
+        }
+        let end = self.0.iter().position(|byte| *byte == b'\n');
+        let (line, rest) = self.0.split_at(end.unwrap_or(self.0.len()));
+        self.0 = rest;
+        Some(line.strip_suffix(b"\r").unwrap_or(line)).filter(|line| !line.is_empty())
+    }
+}
+
+impl Iterator for LineJobs<'_> {
+    type Item = NewJob;
+
+    fn next(&mut self) -> Option<NewJob> {
+        Some(self.asked.job(self.lines.next()?.to_vec()))
+    }
 }
 
 impl PushQuery {
@@ -272,7 +323,7 @@ fn on_schedule(_: JobWorker, _: &str, _: &str) -> Result<JobWorker, DoorFailure>
 pub(super) async fn settle(
     door: Door,
     Path((queue, job, word)): Path<(String, u64, String)>,
-    Whole(body): Whole,
+    body: JsonBody,
 ) -> JsonResult<JobEnd> {
     if word == "retry" {
         door.mesh.queue(&queue)?.retry(job).await?;
@@ -282,7 +333,7 @@ pub(super) async fn settle(
         let message = "the path must end in `done`, `failed` or `retry`";
         return Err(DoorFailure::missing("no_such_route", message));
     }
-    let verdict: JobVerdict = text::parse(&body)?;
+    let verdict: JobVerdict = body.parse()?;
     let name = (queue, job, verdict.token);
     let at_work = door.jobs.0.lock().remove(&name).ok_or(QueueError::Lost)?;
     let JobAtWork {

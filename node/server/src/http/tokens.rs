@@ -129,7 +129,8 @@ pub(super) async fn create(
     Parsed(wanted): Parsed<WantedToken>,
 ) -> JsonResult<TokenAnswer> {
     let grants = wanted.grants()?;
-    for prefix in &wanted.link {
+    // A token with more grants is refused below, and each check is a request to the node.
+    for prefix in wanted.link.iter().take(TokenRecord::GRANTS_MAX) {
         check_linkable(&door.mesh, &parse(prefix)?).await?;
     }
     let valid_for = wanted.valid_ms.map(Duration::from_millis);

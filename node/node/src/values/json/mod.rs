@@ -4,4 +4,5 @@
 pub(crate) mod answers;
 pub mod bytes;
 pub mod contents;
+pub(crate) mod size;
 pub(crate) mod values;

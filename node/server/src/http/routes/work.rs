@@ -49,7 +49,7 @@ routes! {
     /// Empty lines are skipped. After a failure, some of the first jobs may have been added.
     POST "/v1/queues/{queue}/lines" => queues::push_lines, Strong, Queue(Write), About::default()
         .query::<queues::PushQuery>()
-        .bytes("Lines of at most 64 KiB.").optional()
+        .bytes("Up to 1,000,000 lines of at most 64 KiB.").optional()
         .answer::<JobsAdded>("The jobs are durable on a majority of the voters, and their texts \
             on a quorum of replicas.")
         .fails(&[404, 504, 507]);
