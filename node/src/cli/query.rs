@@ -96,13 +96,34 @@ pub(crate) fn run(folder: &Path, args: &QueryArgs) -> Result<(), Failure> {
     }
     let path = ApiPath::from("query").patient(2 * args.timeout);
     let answer = door.post_bytes(path, body.to_string().as_bytes())?;
+    let rows = parse(&answer)?;
     if args.json {
-        return output::json_text(&String::from_utf8_lossy(&answer));
+        output::json_text(&String::from_utf8_lossy(&answer))?;
+    } else if args.csv {
+        export(&rows)?;
+    } else {
+        show(&rows)?;
     }
-    match args.csv {
-        true => export(&parse(&answer)?),
-        false => show(&parse(&answer)?),
+    check_complete(&rows)
+}
+
+/// Fails if rows may be missing, so that a script does not take a part for the whole result.
+fn check_complete(answer: &QueryAnswer<ExactRow>) -> Result<(), Failure> {
+    if answer.more {
+        let message = format!(
+            "the output ends after {} rows, and the query has more",
+            answer.rows.len()
+        );
+        return Err(Failure::new(Exit::Incomplete, message)
+            .hint("query the rest with ORDER BY, LIMIT and OFFSET"));
     }
+    if answer.age.missing > 0 {
+        let message = "the result does not cover all keys of the namespace";
+        return Err(Failure::new(Exit::Incomplete, message).hint(
+            "repeat the query when `meshwork status` shows that the replicas are reachable",
+        ));
+    }
+    Ok(())
 }
 
 /// Prints the rows as CSV.
@@ -115,14 +136,6 @@ fn export(answer: &QueryAnswer<ExactRow>) -> Result<(), Failure> {
     });
     output::value(&spreadsheet::written(&answer.columns, rows)?)?;
     note_age(&answer.age);
-    if answer.more {
-        let message = format!(
-            "the output ends after {} rows, and the query has more",
-            answer.rows.len()
-        );
-        return Err(Failure::new(Exit::Incomplete, message)
-            .hint("export the rest with ORDER BY, LIMIT and OFFSET"));
-    }
     Ok(())
 }
 

@@ -124,3 +124,14 @@ fn a_spreadsheet_goes_in_and_out_and_maps_have_columns() {
         Err(_) => println!("SKIPPED: sqlite3 is not installed"),
     }
 }
+
+#[test]
+fn a_result_that_is_cut_off_is_incomplete_in_each_format() {
+    let site = Site::founded("one");
+    site.ok(&["view", "create", "notes"]);
+    let numbers = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 10001) SELECT i FROM n";
+    for format in [&[][..], &["--json"], &["--csv"]] {
+        let query = [&["query", "notes", numbers], format].concat();
+        site.refuses(&query, 9, "ends after 10000 rows");
+    }
+}
