@@ -22,6 +22,7 @@ mod browsers;
 mod claims;
 mod clients;
 mod cold_storage;
+mod costly_bodies;
 mod demo;
 mod destroying;
 mod encryption;
