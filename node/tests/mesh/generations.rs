@@ -169,6 +169,15 @@ async fn the_mesh_key_continues_a_mesh_of_limited_members() {
         status.find("phone").is_ok_and(|phone| phone.may.is_some())
     })
     .await;
+
+    // A member with a partial list names no other members.
+    let (whole, phone) = (heir.mesh.with_whole_member_lists(), members[0].mesh.id());
+    whole.limit_member(phone, Some(Vec::new())).await.unwrap();
+    until("the heir knows the founder", || async {
+        let status = heir.mesh.status().await.unwrap();
+        status.find(&founder.mesh.id().to_string()).is_ok()
+    })
+    .await;
     heir.mesh.shut_out_member(founder.mesh.id()).await.unwrap();
     members.extend([join(&heir.mesh, "next").await, heir]);
     settle(&members).await;

@@ -24,6 +24,10 @@ fn notes() -> Vec<Grant> {
     }]
 }
 
+fn notes_in_words() -> String {
+    format!("write notes/, {}", Grant::PARTIAL_LIST)
+}
+
 async fn put(mesh: &Mesh, namespace: &str, text: &str) -> Result<(), RequestError<WriteError>> {
     let keys = mesh.namespace(namespace).unwrap();
     let put = keys.with(Options::level(Level::Any)).register("a");
@@ -61,7 +65,7 @@ async fn a_guest_does_what_its_ticket_said_and_nothing_else_until_it_may() {
     .await;
     let refused = put(guest, "bank", "0").await;
     assert!(
-        matches!(&refused, Err(RequestError::Refused(WriteError::NotAllowed { may })) if may == "write notes/"),
+        matches!(&refused, Err(RequestError::Refused(WriteError::NotAllowed { may })) if *may == notes_in_words()),
         "{refused:?}"
     );
     assert_eq!(shown(guest, "bank").await, None);
@@ -240,7 +244,7 @@ async fn a_guest_uses_strong_keys_and_locks_by_the_same_rights() {
     let read = bank.get("a").await.map(drop).unwrap_err();
     let written = bank.put("a", "0").await.map(drop).unwrap_err();
     for refused in [read, written] {
-        let may = "write notes/".to_owned();
+        let may = notes_in_words();
         let expected = RequestError::Refused(StrongError::NotAllowed { may });
         assert_eq!(refused, StrongKeyError::Request(expected));
     }
