@@ -542,7 +542,7 @@ impl Driver {
         tracing::debug!(%peer, %addr, "connected");
         let now = self.now();
         if standing == Standing::Void {
-            tracing::warn!(%peer, %addr, "a node was refused, and needs a new ticket: the member that admitted it had been limited or removed before, or the node is no longer a member");
+            tracing::warn!(%peer, %addr, "a node was refused: its limits have not arrived here yet, its issuer had been limited or removed before, or it is no longer a member. If this lasts, it needs a new ticket");
             return self.node.handle_disconnected(now, peer);
         }
         self.net.trust(peer);
