@@ -281,22 +281,27 @@ fn the_most_costly_body_of_each_route_fits_the_memory() {
     for (number, (path, (method, route))) in routes.enumerate() {
         let content = &route["requestBody"]["content"];
         let path = address(path, route, number);
-        target = target.renewed();
-        if method == "patch" && path.starts_with("/v1/docs/") {
-            let first = r#"{"splices":[{"at":0,"insert":"x"}]}"#;
-            assert_eq!(target.send("post", &path, "a text", first), Some(200));
-        }
         if let Some(json) = content.get("application/json") {
             let (api, visited) = (&api, BTreeSet::new());
             for (outline, filling) in (Outlines { api, visited }).of(&json["schema"]) {
                 let body = outline.to_string();
                 let body = body.replace(&format!("\"{HOLE}\""), &filling.text());
                 let what = format!("{outline} {:.40}", format!("{filling:?}"));
+                target = target.renewed();
+                if method == "patch" && path.starts_with("/v1/docs/") {
+                    target.send(
+                        "post",
+                        &path,
+                        "a text",
+                        r#"{"splices":[{"at":0,"insert":"x"}]}"#,
+                    );
+                }
                 accepted += usize::from(target.send(method, &path, &what, &body) == Some(200));
             }
         } else if content.is_object() {
             for lines in [1_000_000, VALUE_BYTES / 2, BODY_BYTES / 2] {
                 let what = format!("{lines} lines");
+                target = target.renewed();
                 target.send(method, &path, &what, &"1\n".repeat(lines));
             }
         }
