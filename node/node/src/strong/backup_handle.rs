@@ -154,7 +154,6 @@ impl StrongBackup {
     }
 
     /// Returns an empty buffer that holds the whole backup without growing.
-    #[doc(hidden)]
     #[must_use]
     pub fn buffer(&self) -> Vec<u8> {
         let bytes = usize::try_from(self.bytes).unwrap_or(usize::MAX);
