@@ -65,7 +65,8 @@ spec:
           # A node that waits for its admission runs, and is not ready. The pods start in parallel, so `need` blocks no start.
           # Remove `need` if a single node should serve local reads and writes while the others are down.
           readinessProbe: { httpGet: { path: "/ready?need=quorum", port: 7119 }, periodSeconds: 5, timeoutSeconds: 5 }
-          resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 512Mi } }
+          # The limit has room for a full strong group and its backup. Raise the request as the group grows.
+          resources: { requests: { cpu: 50m, memory: 64Mi }, limits: { memory: 3Gi } }
           volumeMounts: [{ name: data, mountPath: /var/lib/meshwork/data }]
           env: [{ name: MESHWORK_DIR, value: /var/lib/meshwork/data/node }]
   volumeClaimTemplates:
