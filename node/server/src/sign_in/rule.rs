@@ -48,6 +48,9 @@ pub(super) enum InvalidRule {
     /// The condition has no claim or no value.
     #[error("write a condition as in `if groups=editors`")]
     Condition,
+    /// The value of the condition has a `*`, which would match only itself.
+    #[error("a condition has no wildcards: name one value of a claim, as in `if groups=editors`")]
+    WildcardInCondition,
 }
 
 /// Maximum number of grants from one rule. Several lists in a rule multiply.
@@ -74,6 +77,10 @@ impl SignInRule {
         let condition = condition.map(|condition| {
             let (claim, value) = condition.split_once('=').unwrap_or_default();
             let (claim, value) = (claim.trim(), value.trim());
+            if value.contains('*') {
+                return Err(InvalidRule::WildcardInCondition);
+            }
+
             let is_whole = !claim.is_empty() && !value.is_empty();
             is_whole
                 .then(|| (claim.to_owned(), value.to_owned()))
@@ -310,6 +317,7 @@ mod tests {
             ("write notes", InvalidRule::Keys),
             ("write users/*", InvalidRule::Wildcard),
             ("share teams/*/", InvalidRule::Wildcard),
+            ("read n/ if email=*@x", InvalidRule::WildcardInCondition),
             ("share *", InvalidRule::Root),
             ("share p/@a/", InvalidRule::Root),
             ("write users/{sub}", InvalidRule::Claim),
