@@ -12,6 +12,7 @@ use serde_json::{Value as Json, json};
 
 use super::age_keys::{IdentityArgs, RecipientArgs};
 use super::client::NodeClient;
+use super::confirm::{self, PlannedLoss};
 use super::exit::{Exit, Failure};
 use super::output_file::{Overwrite, unwritable};
 use super::{input, output};
@@ -43,7 +44,7 @@ The group must be empty: no namespace, no key, no lock. The whole backup is rest
 Revisions, sequences and fencing tokens continue after those of the backup, and all locks are \
 free. Writes that the old group accepted after the backup are lost. Make sure that no program still \
 uses the old group: both groups could grant the same fencing token. Numbers that were issued after \
-the backup are issued again; `meshwork backup` and `meshwork restore` avoid that.
+the backup are issued again, so the command asks first; `meshwork backup` and `meshwork restore` avoid that.
 
 Example, in a new mesh:
   meshwork init --mesh home --voter
@@ -54,6 +55,9 @@ pub(crate) struct RestoreArgs {
     identities: IdentityArgs,
     /// The backup to read; `-` reads standard input
     file: PathBuf,
+    /// Confirm that the old group has issued no number since the backup, or that numbers may repeat
+    #[arg(long)]
+    yes: bool,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -115,6 +119,17 @@ pub(crate) fn restore(folder: &Path, args: &RestoreArgs) -> Result<(), Failure> 
     }
     let backup =
         Backup::decode(&bytes).map_err(|error| Failure::from_error(Exit::Refused, &error))?;
+
+    // Only the operator knows whether the old group has stopped at this backup.
+    confirm::accept_loss(args.yes.into(), || {
+        let effect = format!(
+            "issue the fencing tokens after {} again, and each number that the old group has issued since this backup",
+            backup.token.0
+        );
+        let items = Vec::new();
+        Ok(Some(PlannedLoss { effect, items }))
+    })?;
+
     let progress = progress(bytes.len() as u64);
     let body = progress.wrap_read(&*bytes);
     let answer = NodeClient::open(folder)?.upload("strong/restore", body, bytes.len() as u64);

@@ -342,7 +342,7 @@ fn what_was_backed_up_is_there_in_a_new_mesh_and_tokens_go_on() {
     interrupt(&holder);
     assert_eq!(code(&mut holder), Some(0));
 
-    old.refuses(&["strong", "restore", path], 6, "holds something");
+    old.refuses(&["strong", "restore", path, "--yes"], 6, "holds something");
     let new = Site::voter();
     let damaged = &old.path("damaged");
     let mut bytes = fs::read(path).unwrap();
@@ -350,14 +350,15 @@ fn what_was_backed_up_is_there_in_a_new_mesh_and_tokens_go_on() {
     fs::write(damaged, &bytes).unwrap();
     new.refuses(&["strong", "restore", damaged], 6, "damaged");
 
-    let restored = new.json(&["strong", "restore", path, "--json"]);
+    new.refuses(&["strong", "restore", path], 2, "fencing tokens");
+    let restored = new.json(&["strong", "restore", path, "--json", "--yes"]);
     let revision = |json: &Json| json["revision"].as_u64().unwrap();
     assert!(revision(&restored) > revision(&written));
     assert_eq!(new.ok(&["get", "bank/7"]), long);
     assert_eq!(new.ok(&["namespace", "list"]), "bank\n");
     let next = fencing_token(&new);
     assert!(next > token, "{next} after {token}");
-    new.refuses(&["strong", "restore", path], 6, "holds something");
+    new.refuses(&["strong", "restore", path, "--yes"], 6, "holds something");
 }
 
 #[test]
@@ -408,7 +409,7 @@ fn begins_anew(group: &[&str]) {
         assert_ne!(code, 0, "{said}");
         said.contains("namespace").then_some(())
     });
-    voter.ok(&[group, &["restore", backup]].concat());
+    voter.ok(&[group, &["restore", backup, "--yes"]].concat());
     assert_eq!(other.ok(&["get", "bank/alice"]), "100");
     assert!(fencing_token(&other) > token);
 }
