@@ -251,7 +251,8 @@ mod tests {
                     for fields in concurrent {
                         counter += 1;
                         let mut text = open(&before, counter);
-                        let patch = DocumentPatch::parse(fields.to_string().as_bytes()).unwrap();
+                        let patch =
+                            DocumentPatch::parse(&crate::http::JsonBody::of(&fields)).unwrap();
                         patch.create_maps(&mut text);
                         patch.apply(text.contents_mut()).unwrap();
                         written(&mut object, counter, text.commit().unwrap());
