@@ -57,6 +57,7 @@ pub struct RewoundFile {
     pub action: RewindAction,
     /// The version in the history. Absent for `delete`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "String"))]
     pub version: Option<String>,
 }
 
