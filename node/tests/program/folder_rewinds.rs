@@ -68,7 +68,7 @@ fn a_period_without_a_history_is_a_gap_after_a_restart() {
     let mut desk = Desk::new(Site::founded("ann"), &[]);
     desk.change("echo good >letter");
     let before = now();
-    let set = ["namespace", "set", "photos", "--history"];
+    let set = ["namespace", "set", "photos", "--yes", "--history"];
     desk.site.ok(&[&set[..], &["0"]].concat());
     desk.change("echo edited >letter");
     desk.site.ok(&[&set[..], &["7d"]].concat());

@@ -8,7 +8,7 @@ use crate::recovery::words;
 use crate::site::{PATIENCE, Site};
 
 const SCHEMA: &str = r#"{"properties": {"price": {"minimum": 0}, "paid": {"x-role": "cashier"},
-    "mail": {"format": "uri"}}}"#;
+    "mail": {"format": "color"}}}"#;
 
 #[test]
 fn a_schema_reports_old_records_and_survives_a_restart() {

@@ -14,6 +14,7 @@ use meshwork_sync::{Key, PastVersion, ReadError};
 use super::entry::{VALUE_BYTES_MAX, files_in};
 use super::error::FileError;
 use crate::mesh::{Mesh, Options, RequestError};
+use crate::values::history::was_written_by;
 use crate::{PresentValue, UndeleteError};
 
 /// The change that returns a file to an earlier time.
@@ -178,12 +179,6 @@ impl Mesh {
 fn may_have_predecessor(state: &Object) -> bool {
     let has_replaced_writer = state.version().replicas().len() > live_dots(state).replicas().len();
     has_replaced_writer || !state.removed().is_empty() || state.expires_ms().is_some()
-}
-
-/// Whether a state has a version that was written by a time.
-pub(crate) fn was_written_by(state: &Object, at_ms: u64) -> bool {
-    let register = state.as_register();
-    register.is_some_and(|it| it.siblings().any(|(_, hlc, _)| hlc.wall_ms() <= at_ms))
 }
 
 /// Returns the hash and the executable bit of each version in a state.

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use meshwork_crdt::{ApplyOp, Draft, Kind, Object, Op};
+use meshwork_store::file_value::FileValue;
 use meshwork_sync::{
     Config, Expires, HistoryOf, HistoryPage, Key, Lifetime, PastVersion, Prefix, ReadError,
     WriteError,
@@ -11,8 +12,6 @@ use meshwork_sync::{
 use serde_bytes::ByteBuf;
 
 use crate::driver::NodeRequest;
-use crate::files::entry::files_in;
-use crate::files::rewind::was_written_by;
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::{ChangeError, NodeId};
 
@@ -347,7 +346,15 @@ fn is_later_file(key: &Key, found: &PastVersion, wanted: WantedVersion) -> bool 
         return false;
     };
     let state = found.object().unwrap_or_default();
-    !files_in(key, &state).is_empty() && !was_written_by(&state, at_ms)
+    let mut siblings = state.as_register().into_iter().flat_map(|it| it.siblings());
+    let is_file = siblings.any(|(.., value)| FileValue::decode(key, value).is_some());
+    is_file && !was_written_by(&state, at_ms)
+}
+
+/// Whether a state has a version that was written by a time.
+pub(crate) fn was_written_by(state: &Object, at_ms: u64) -> bool {
+    let register = state.as_register();
+    register.is_some_and(|it| it.siblings().any(|(_, hlc, _)| hlc.wall_ms() <= at_ms))
 }
 
 /// Returns the deadline of the restored value: that of the object, or none.

@@ -3,7 +3,7 @@
 /** @typedef {string | { base64: string }} Data A name or value: text, or bytes that are not UTF-8. */
 /** @typedef {Data | Uint8Array} Input A name or value to send. */
 /** @typedef {number | bigint} Integer An integer. It is a `bigint` only beyond 2^53. */
-/** @typedef {'any' | 'local' | 'one' | 'quorum' | 'all'} Level A consistency level. */
+/** @typedef {'auto' | 'any' | 'local' | 'one' | 'quorum' | 'all'} Level A consistency level. */
 /** @typedef {{ op: string, [field: string]: unknown }} Operation Such as `{ op: 'add', amount: 1 }`. */
 /** @typedef {{ kind: string, value?: any, siblings?: Data[], [field: string]: any }} Value A value of one kind. */
 /** @typedef {{ code: string, message: string }} Reason The reason for which a part of a request failed. */
