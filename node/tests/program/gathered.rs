@@ -24,7 +24,7 @@ fn a_namespace_that_is_together_is_whole_on_some_machines_and_listed_by_one() {
         assert_eq!(site.ok(&["ls", "logs/"]), names);
         site.shows(&["namespace", "show", "logs"], "the whole namespace is on ");
     }
-    let fewer = ["--expires", "30d", "--copies", "2", "--together"];
+    let fewer = ["--expires", "30d", "--copies", "2", "--together", "--yes"];
     first.ok(&[&["namespace", "set", "logs"][..], &fewer].concat());
     eventually("two machines have all of it", || {
         (sites.iter().filter(keeps).count() == 2).then_some(())

@@ -512,6 +512,9 @@ fn members_share_a_ticket_without_its_issuer_and_mirror_their_prefixes() {
     ]);
     second.until_shown(&["invite", "--list"], "0 of 2");
     first.stop();
+
+    // With a partial list in the mesh, a member without a connection counts until it is down.
+    second.until_shown(&["status"], "down for");
     let [mut device, _] = ["a", "b"].map(|it| Site::joined(it, ticket.trim()));
     Site::empty().refuses(&["join", ticket.trim()], 6, "used");
     first.up();

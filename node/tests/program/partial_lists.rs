@@ -96,8 +96,9 @@ fn gateways_sync_without_their_uplink_and_hear_of_a_removal() {
 #[ignore = "long"]
 fn a_limit_makes_a_list_partial_or_whole_again() {
     let cloud = server();
-    let acme = Site::joined("acme", &does(&cloud, "invite --write acme/"));
-    let _rival = Site::joined("rival", &does(&cloud, "invite --write rival/"));
+    let whole = "invite --member-list whole --write";
+    let acme = Site::joined("acme", &does(&cloud, &format!("{whole} acme/")));
+    let _rival = Site::joined("rival", &does(&cloud, &format!("{whole} rival/")));
     until_listed(&acme, "cloud acme rival");
 
     does(
