@@ -24,8 +24,8 @@ Lists the changes and asks first. Changed and deleted files get their earlier ve
 files are deleted, on all machines. The history keeps the present versions, so a second rewind \
 undoes the first.
 
-No file is deleted if a restore fails, or if the history has a gap since that time. The command \
-then names the files that stay, and ends with code 9.
+No file is deleted if the history has a gap since that time. After a failed restore, only renamed \
+files that have their old name again lose the new one. The command names the files that stay, and ends with code 9.
 
 Examples:
   meshwork folder rewind ~/Album --to 2h

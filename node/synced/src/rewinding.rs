@@ -3,13 +3,15 @@
 //! 1. All wanted states are copied out of the history. Each restore adds the present version to the
 //!    history, and a full history would drop wanted states for it.
 //! 2. The states are restored, the oldest first, because a full history drops them in this order.
-//! 3. New files are deleted only if each restore has succeeded, because they may be renamed files.
+//! 3. New files are deleted last, because they may be renamed files. After a failed restore, only
+//!    those are deleted whose content is back under another name.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
 use meshwork_folder::FolderPath;
-use meshwork_node::internals::files::{FileEntry, FileRule, restore_past};
+use meshwork_node::internals::files::{FileEntry, FileRule, files_in, restore_past};
 use meshwork_node::{FileError, Options};
 use meshwork_sync::{Key, PastVersion};
 
@@ -31,6 +33,15 @@ struct SpooledState<'a> {
     version: PastVersion,
     offset: u64,
     bytes: usize,
+}
+
+/// The outcome of the restores of a rewind.
+#[derive(Default)]
+struct RestoredFiles {
+    /// The files that were not restored, with the reasons.
+    failed: Vec<(Key, String)>,
+    /// The number of restored files with each content.
+    contents: BTreeMap<[u8; 32], usize>,
 }
 
 /// The number of states that are in memory at once.
@@ -59,31 +70,66 @@ impl OpenFolder {
         if let Err(error) = self.folder.remove_file(&spool) {
             tracing::debug!(%error, "the temporary file of a rewind is removed at the next start");
         }
-        let mut failed = restored?;
+        let mut restored = restored?;
 
-        if !failed.is_empty() {
-            let skipped = changes.deletions.iter().cloned();
-            failed.extend(skipped.map(|key| (key, DELETION_SKIPPED.to_owned())));
-            return Ok(failed);
-        }
+        let deletions = if restored.failed.is_empty() {
+            Vec::from_iter(changes.deletions.iter().map(|key| (key, FileRule::None)))
+        } else {
+            self.duplicates_among(&changes.deletions, &mut restored)
+        };
 
-        let deleted = self.wait_all(changes.deletions.iter().map(|key| async move {
-            let entry =
-                FileEntry::new(self.mesh.without_session(), key.clone(), Options::default());
-            Ok(entry.delete(FileRule::None).await?)
+        let deleted = self.wait_all(deletions.iter().map(|(key, rule)| async move {
+            Ok(self.rewound_entry(key).delete(rule.clone()).await?)
         }));
-        Ok(failures(changes.deletions.iter(), deleted).collect())
+        let mut failed = restored.failed;
+        failed.extend(failures(deletions.iter().map(|it| it.0), deleted));
+        Ok(failed)
+    }
+
+    /// Returns the deletions that end a rename, at most one for each restored file. The others fail.
+    fn duplicates_among<'a>(
+        &self,
+        deletions: &'a [Key],
+        restored: &mut RestoredFiles,
+    ) -> Vec<(&'a Key, FileRule)> {
+        let roots = self.wait_all(deletions.iter().map(|key| async move {
+            let file = self.rewound_entry(key).read().await?;
+            let file = file.filter(|it| it.versions().len() == 1);
+            Ok(file.map(|it| it.latest().root))
+        }));
+
+        let mut duplicates = Vec::new();
+        for (key, root) in deletions.iter().zip(roots) {
+            if let Ok(Some(root)) = root
+                && let Some(count @ 1..) = restored.contents.get_mut(&root)
+            {
+                *count -= 1;
+                duplicates.push((key, FileRule::None.over([root])));
+            } else {
+                restored
+                    .failed
+                    .push((key.clone(), DELETION_SKIPPED.to_owned()));
+            }
+        }
+        duplicates
+    }
+
+    fn rewound_entry(&self, key: &Key) -> FileEntry {
+        FileEntry::new(self.mesh.without_session(), key.clone(), Options::default())
     }
 
     fn restore_through(
         &self,
         spool: &FolderPath,
         restores: &[(Key, u64)],
-    ) -> io::Result<Vec<(Key, String)>> {
-        let mut failed = Vec::new();
+    ) -> io::Result<RestoredFiles> {
+        let mut outcome = RestoredFiles::default();
         self.folder.create_parents(spool)?;
-        let mut states =
-            self.fetch_states(restores, self.folder.create_anew(spool)?, &mut failed)?;
+        let mut states = self.fetch_states(
+            restores,
+            self.folder.create_anew(spool)?,
+            &mut outcome.failed,
+        )?;
         states.sort_by_key(|it| it.version.until_ms);
 
         let (mesh, mut spool) = (&self.mesh.without_session(), self.folder.open_file(spool)?);
@@ -92,12 +138,20 @@ impl OpenFolder {
             let versions = versions.collect::<io::Result<Vec<_>>>()?;
 
             let restored = self.wait_all(versions.into_iter().map(|(key, version)| async move {
+                let files = files_in(key, &version.object().unwrap_or_default());
                 let restored = Box::pin(restore_past(mesh, key, version)).await;
-                restored.map_err(|error| SyncFailure::Io(error.to_string()))
+                restored.map_err(|error| SyncFailure::Io(error.to_string()))?;
+                Ok(files.first().map(|it| it.root))
             }));
-            failed.extend(failures(states.iter().map(|it| it.key), restored));
+
+            for root in restored.iter().flatten().flatten() {
+                *outcome.contents.entry(*root).or_default() += 1;
+            }
+            outcome
+                .failed
+                .extend(failures(states.iter().map(|it| it.key), restored));
         }
-        Ok(failed)
+        Ok(outcome)
     }
 
     /// Copies states from the history into a file.

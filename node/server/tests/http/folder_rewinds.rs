@@ -98,6 +98,43 @@ async fn a_full_history_deletes_no_file_and_restores_each_promised_version() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn after_a_failed_restore_each_renamed_file_has_exactly_one_name() {
+    let node = SmallHistory::open().await;
+    let at_ms = node.write(2, b"photo").await;
+    for n in 0..2 {
+        node.home
+            .send("PUT", &format!("/v1/files/photos/new{n}"), "photo")
+            .await;
+        node.home
+            .send("DELETE", &format!("/v1/files/photos/{n}"), "")
+            .await;
+    }
+    let lists_all = async || node.plan(2, at_ms).await["files"][3]["action"] == "delete";
+    until("the plan lacks a new name", lists_all).await;
+    let plan = node.plan(2, at_ms).await;
+
+    let key = meshwork_sync::Key::parse("photos/0").unwrap();
+    let purged = node.home.mesh.purge_history(&key, Duration::from_secs(10));
+    purged.await.unwrap();
+    node.apply(&plan["files"]).await;
+
+    let mut present = Vec::new();
+    for name in ["0", "1", "new0", "new1"] {
+        if node
+            .home
+            .get(&format!("/v1/files/photos/{name}"))
+            .await
+            .body
+            == b"photo"
+        {
+            present.push(name);
+        }
+    }
+    assert_eq!(present, ["1", "new1"]);
+    node.home.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_renamed_file_keeps_its_new_name_if_the_old_one_cannot_be_restored() {
     let node = SmallHistory::open().await;
     let at_ms = node.write(1, b"photo").await;

@@ -415,7 +415,7 @@ routes! {
 
     /// Return a synced folder to an earlier time
     ///
-    /// The node restores the listed versions, and deletes files only if each restore has succeeded.
+    /// The node restores the listed versions, and deletes files last. A failed restore loses no file.
     POST "/v1/folders/rewind" => folders::apply_rewind, Node, Machine, About::default()
         .body::<folders::RewindBody>()
         .answer::<AppliedRewind>("The files that were not changed.")
