@@ -7,7 +7,8 @@ use std::time::Duration;
 use axum::http::HeaderMap;
 use axum::response::sse::{Event, KeepAlive};
 use axum::response::{IntoResponse, Response, Sse};
-use futures::{FutureExt, StreamExt, stream};
+use futures::stream::BoxStream;
+use futures::{FutureExt, Stream, StreamExt, stream};
 use meshwork_node::internals::driver::{HOLDS_MAX, PoolPermit};
 use serde::Serialize;
 use tokio::sync::mpsc;
@@ -39,10 +40,19 @@ pub(super) fn stream<W: Future<Output = ()> + Send + 'static>(
     keep_alive: Duration,
     work: impl FnOnce(Events) -> W,
 ) -> Response {
+    respond(keep_alive, events_of(work))
+}
+
+fn events_of<W: Future<Output = ()> + Send + 'static>(
+    work: impl FnOnce(Events) -> W,
+) -> BoxStream<'static, Event> {
     let (events, mut sent) = mpsc::channel(1);
     let sent = stream::poll_fn(move |context| sent.poll_recv(context));
     let work = work(Events(events)).into_stream();
-    let events = stream::select(sent, work.filter_map(|()| ready(None)));
+    stream::select(sent, work.filter_map(|()| ready(None))).boxed()
+}
+
+fn respond(keep_alive: Duration, events: impl Stream<Item = Event> + Send + 'static) -> Response {
     let keep_alive = KeepAlive::new().interval(keep_alive);
     let events = Sse::new(events.map(Ok::<_, Infallible>)).keep_alive(keep_alive);
     ([(X_ACCEL_BUFFERING, "no")], events).into_response()
@@ -55,13 +65,14 @@ pub(super) fn feed<W: Future<Output = ()> + Send + 'static>(
     work: impl FnOnce(Events) -> W,
 ) -> Response {
     let stop = door.stop.clone();
-    stream(KEEP_ALIVE, |events| {
+    let events = events_of(|events| {
         let work = work(events);
         async move {
             let _place = place;
             stop.run_until_cancelled(work).await;
         }
-    })
+    });
+    respond(KEEP_ALIVE, door.feed_turns.pace(events))
 }
 
 /// Returns a permit for one of the limited number of event streams.

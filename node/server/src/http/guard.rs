@@ -186,7 +186,9 @@ async fn admit<B>(
         Err(refused) if class == RouteClass::Socket => Access::Nobody(refused.message),
         access => access?,
     };
-    folders::check_token(door, route.map_or("", |it| it.path), shown.as_deref())?;
+    let path = route.map_or("", |it| it.path);
+    folders::check_token(door, path, shown.as_deref())?;
+    super::unread_headers::check(path, request)?;
     door.users.note(&access);
     *write = route.and_then(|route| UserWrite::of(&access, route, request));
     let refusal = |refused| DoorFailure::no_permit(refused, "open requests");

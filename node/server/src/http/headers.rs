@@ -44,8 +44,9 @@ pub(super) const X_EXPECTED_ENTITY_LENGTH: HeaderName =
 pub(super) const X_OC_MTIME: HeaderName = HeaderName::from_static("x-oc-mtime");
 
 /// The fields that a page may send.
-static READ: [HeaderName; 14] = [
+static READ: [HeaderName; 15] = [
     header::AUTHORIZATION,
+    header::CONTENT_ENCODING,
     header::CONTENT_TYPE,
     header::IF_MATCH,
     header::IF_MODIFIED_SINCE,

@@ -21,6 +21,7 @@ use tokio::sync::{Mutex, Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::clients::ClientActivity;
+use super::feed_turns::FeedTurns;
 use super::gate::Gate;
 use super::once::GivenAnswers;
 use super::plain_watch::LINGERING_MAX;
@@ -59,6 +60,7 @@ pub(super) struct DoorState {
     pub(super) started_s: u64,
     /// The permits for subscriptions that outlast their streams.
     pub(super) lingering: Semaphore,
+    pub(super) feed_turns: FeedTurns,
     pub(super) tally: RequestTally,
     pub(super) clients: Arc<ClientActivity>,
     pub(super) users: Arc<UserActivity>,
@@ -127,6 +129,7 @@ impl Door {
             faults: plan.faults,
             started_s: wall_clock::now_s(),
             lingering: Semaphore::new(LINGERING_MAX),
+            feed_turns: FeedTurns::new(),
             tally: RequestTally::default(),
             clients: Arc::default(),
             users: mesh.shared(),
