@@ -146,11 +146,17 @@ impl LocalNode {
         let mut asked: BTreeMap<NodeId, Partitions> = BTreeMap::new();
         while !left.is_empty() {
             let held = |peer: &NodeId| placement.held_by(*peer) & &left;
-            // Among peers that hold equally many, prefer the nearest that is not on battery.
+            // Among peers that hold equally many, prefer the nearest that answers and is not on battery.
             let best = peers.iter().copied();
             let best = best.max_by_key(|peer| {
                 let distance = core::cmp::Reverse(self.io.peers.flow(peer).round_trip);
-                (held(peer).len(), self.io.peers.is_near(peer), distance)
+                let answers = self.answers_promptly(peer);
+                (
+                    held(peer).len(),
+                    answers,
+                    self.io.peers.is_near(peer),
+                    distance,
+                )
             });
             let Some((best, takes)) = best.map(|best| (best, held(&best))) else {
                 break;

@@ -90,12 +90,13 @@ impl Node {
     }
 
     fn drop_sole_servers(&mut self, is_dropped: impl Fn(&Self, NodeId) -> bool) {
-        for id in self.last_copies.sole_servers.clone() {
-            if is_dropped(self, id) {
-                self.last_copies.sole_servers.remove(&id);
-                let key = [RECORD, id.as_bytes()].concat();
-                self.replication.put_record(Space::Meta, key, None);
-            }
+        let sole_servers = self.last_copies.sole_servers.iter().copied();
+        let dropped: Vec<NodeId> = sole_servers.filter(|it| is_dropped(self, *it)).collect();
+
+        for id in dropped {
+            self.last_copies.sole_servers.remove(&id);
+            let key = [RECORD, id.as_bytes()].concat();
+            self.replication.put_record(Space::Meta, key, None);
         }
     }
 }

@@ -156,6 +156,13 @@ async fn the_mesh_key_continues_a_mesh_of_limited_members() {
     let ticket = members[0].mesh.invite_limited(MINUTE, Vec::new()).await;
     members.push(join_by(&ticket.unwrap(), &options("phone")).await);
     settle(&members).await;
+
+    // The heir can learn the limits only from the phone.
+    until("the phone has its own limits", || async {
+        let status = members[1].mesh.status().await.unwrap();
+        status.find("phone").is_ok_and(|phone| phone.may.is_some())
+    })
+    .await;
     let founder = members.remove(0);
     founder.mesh.stop().await;
     let (folder, key) = (

@@ -62,13 +62,29 @@ impl LocalNode {
     /// Returns how long a request waits for a quorum. Replicas that have let an earlier request wait
     /// in vain delay no further one.
     pub(super) fn quorum_patience(&self, position: &Position) -> Duration {
-        let answers = |it: &&NodeId| **it == self.io.me || !self.io.is_silent(it, PATIENCE);
-        let answering = self.holdings.replicas(position).iter().filter(answers);
+        let replicas = self.holdings.replicas(position).iter();
+        let answering = replicas.filter(|it| self.answers_promptly(it));
 
         if answering.count() >= self.quorum(position) {
             PATIENCE
         } else {
             Duration::ZERO
         }
+    }
+
+    /// The same for a listing, which asks the replicas of all partitions.
+    pub(super) fn listing_patience(&self) -> Duration {
+        let servers = self.holdings.placement().servers().iter();
+        let mut others = servers.filter(|it| **it != self.io.me);
+
+        if others.any(|it| self.answers_promptly(it)) {
+            PATIENCE
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    pub(crate) fn answers_promptly(&self, member: &NodeId) -> bool {
+        *member == self.io.me || !self.io.is_silent(member, PATIENCE)
     }
 }

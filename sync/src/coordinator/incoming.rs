@@ -1,7 +1,6 @@
 //! Merges the changes that peers push to this node.
 
 use meshwork_crdt::Object;
-use meshwork_dht::Position;
 use meshwork_membership::NodeId;
 use meshwork_membership::planted::{Bug, planted};
 
@@ -167,14 +166,8 @@ fn receive_item(from: NodeId, item: &Item, node: &mut LocalNode) -> Result<Taken
         is_ahead: is_ahead && applied.changed(),
         had_collected_writes: accepted.had_collected_writes,
         was_deleted_in_advance: accepted.was_deleted_in_advance,
-        has_conflict: applied.had_value && node.is_server(&from) && has_siblings(&position, node),
+        has_conflict: applied.had_value && applied.has_siblings && node.is_server(&from),
     })
-}
-
-fn has_siblings(position: &Position, node: &mut LocalNode) -> bool {
-    let entry = node.storage.entry(position, &node.io);
-    let register = entry.and_then(|it| it.object.as_register());
-    register.is_some_and(|it| it.siblings().nth(1).is_some())
 }
 
 /// Checks the sender's rights, the room and the limits for an item, and returns its delta.

@@ -8,9 +8,9 @@ use meshwork_membership::NodeId;
 use serde_bytes::ByteBuf;
 
 use crate::cache::Cache;
+use crate::coordinator::Coordinator;
 use crate::coordinator::pending::PendingList;
 use crate::coordinator::waiting::Postponed;
-use crate::coordinator::{Coordinator, auto_level};
 use crate::io::timers::Timer;
 use crate::key::{Key, Prefix};
 use crate::local_node::LocalNode;
@@ -94,7 +94,7 @@ impl Coordinator {
         let seen = seen_here(&kept, node);
         let patience = match list.level {
             Level::Any => list.timeout.min(node.io.config.patience),
-            Level::Auto => list.timeout.min(auto_level::PATIENCE),
+            Level::Auto => list.timeout.min(node.listing_patience()),
             Level::Local | Level::One | Level::Quorum | Level::All => list.timeout,
         };
         let pending = PendingList {

@@ -143,7 +143,7 @@ impl Coordinator {
         let mut fetch = PendingRead::new(key, have, purpose, current_answers);
         fetch.quorum = node.quorum(&position);
         if needs_quorum {
-            fetch.await_quorum(fetch.quorum);
+            fetch.await_quorum(node);
         }
         fetch.answered = usize::from(node.holdings.is_whole(position.partition()));
         self.ask(fetch, timeout, node);

@@ -176,7 +176,7 @@ impl Io {
             if !matches!(&next, Output::Send { to, message } if is_unreadable(*to, message)) {
                 if let Output::Send {
                     to,
-                    message: Message::Get { .. } | Message::Push { .. },
+                    message: Message::Get { .. } | Message::Push { .. } | Message::List(_),
                 } = &next
                     && let Some(link) = self.peers.links.get_mut(to)
                 {

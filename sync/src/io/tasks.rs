@@ -132,6 +132,8 @@ pub(crate) struct Applied {
     pub(crate) damaged: bool,
     pub(crate) had_value: bool,
     pub(crate) has_value: bool,
+    /// Whether the new state is a register with concurrent values.
+    pub(crate) has_siblings: bool,
 }
 
 impl Applied {

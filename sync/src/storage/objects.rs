@@ -245,15 +245,18 @@ impl Objects {
             None => object.join(delta),
         }
         let after = entry.object.digest();
+        let register = entry.object.as_register();
+        let unchanged = Applied {
+            before,
+            after,
+            batch: entry.batch,
+            damaged,
+            had_value,
+            has_value: had_value,
+            has_siblings: register.is_some_and(|it| it.siblings().nth(1).is_some()),
+        };
         if before == Some(after) && written.is_none() {
-            return Ok(Applied {
-                before,
-                after,
-                batch: entry.batch,
-                damaged,
-                had_value,
-                has_value: had_value,
-            });
+            return Ok(unchanged);
         }
         // A peer can bring later dots of this store: a write that a crash has undone here, or the
         // seen writes in the deletion of an old copy. The next write must not claim them again.
@@ -280,12 +283,9 @@ impl Objects {
         }
         self.evict(journal);
         Ok(Applied {
-            before,
-            after,
             batch,
-            damaged,
-            had_value,
             has_value,
+            ..unchanged
         })
     }
 

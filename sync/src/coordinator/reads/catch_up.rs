@@ -49,7 +49,7 @@ impl Coordinator {
         let mut pending = PendingRead::new(key, has, purpose, 1);
         pending.seen = seen;
         if needs_quorum {
-            pending.await_quorum(node.quorum(&position));
+            pending.await_quorum(node);
         }
         merge_own(&mut pending, node, cache);
         self.ask(pending, patience, node);

@@ -101,7 +101,7 @@ impl Coordinator {
         pending.alone = alone;
         pending.answer_by = node.io.now + read.timeout;
         if needs_quorum {
-            pending.await_quorum(node.quorum(&position));
+            pending.await_quorum(node);
         }
         merge_own(&mut pending, node, cache);
         let mut timeout = read.timeout;
@@ -521,7 +521,7 @@ fn completes_copy(pending: &PendingRead, node: &mut LocalNode, cache: &mut Cache
 /// Merges this node's own copy into the answer, even if the copy does not count.
 fn merge_own(pending: &mut PendingRead, node: &mut LocalNode, cache: &mut Cache) {
     let position = pending.key.position();
-    pending.quorum = Level::Quorum.needed(node.holdings.replicas(&position).len());
+    pending.quorum = node.quorum(&position);
     match cache.shown(&position, node) {
         Ok((object, batch)) => {
             let own = object.delta_since(&pending.have).unwrap_or_default();

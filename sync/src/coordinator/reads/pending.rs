@@ -153,8 +153,8 @@ impl PendingRead {
     }
 
     /// Lets the read wait for a quorum. A read that ends with fewer answers is stale.
-    pub(in crate::coordinator) const fn await_quorum(&mut self, quorum: usize) {
-        self.needed = quorum;
+    pub(in crate::coordinator) fn await_quorum(&mut self, node: &LocalNode) {
+        self.needed = node.quorum(&self.key.position());
         self.needs_quorum = true;
     }
 
