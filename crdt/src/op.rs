@@ -344,6 +344,9 @@ pub enum ApplyOp {
     /// The update may not create its record, and the key has none.
     #[error("the key has no record to update: write the whole record first")]
     MissingRecord,
+    /// The sum of the writer's amounts in a counter would not fit into 64 bits. The caller is at fault.
+    #[error("the amounts of this node in the counter would exceed 64 bits: count in a larger unit")]
+    Overflow,
 }
 
 impl ApplyOp {

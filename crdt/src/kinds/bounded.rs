@@ -76,7 +76,7 @@ impl BoundedCounter {
 
     /// Deposits `amount`, and gives the dot's replica as many rights.
     ///
-    /// The deposits of a replica saturate at `u64::MAX`.
+    /// The deposits of a replica saturate at `u64::MAX`. [`Op::Deposit`] is refused instead.
     #[must_use]
     pub fn add(&self, by: &Stamp, amount: u64) -> Edit<Self> {
         self.change(by, |row| row.added = row.added.saturating_add(amount))
@@ -213,6 +213,8 @@ pub struct NoRights {
 impl Operated for BoundedCounter {
     fn operate(&self, stamp: &Stamp, op: &Op, _: &Merges) -> Operation<Self> {
         if let Op::Deposit(amount) = op {
+            self.0
+                .check_room(stamp, |row| row.added.checked_add(*amount).is_some())?;
             return Ok(Some(self.add(stamp, *amount)));
         }
         if let Op::Withdraw(amount) = op {

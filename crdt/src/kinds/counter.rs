@@ -32,7 +32,7 @@ impl PnCounter {
     }
 
     /// Adds `amount` to the sum of the writer's replica, which saturates at `i64::MIN` and
-    /// `i64::MAX`.
+    /// `i64::MAX`. [`Op::Add`] is refused instead.
     #[must_use]
     pub fn add(&self, by: &Stamp, amount: i64) -> Edit<Self> {
         let edit = self.0.change(by, |sum| sum.add(&amount));
@@ -61,6 +61,7 @@ impl GCounter {
     }
 
     /// Adds `amount` to the sum of the writer's replica, which saturates at `u64::MAX`.
+    /// [`Op::Increase`] is refused instead.
     #[must_use]
     pub fn add(&self, by: &Stamp, amount: u64) -> Edit<Self> {
         let edit = self.0.change(by, |sum| sum.add(&amount));
@@ -75,6 +76,8 @@ fn total<N: Tally + Copy, T: From<N> + Sum>(sums: &Ledger<N>) -> T {
 impl Operated for PnCounter {
     fn operate(&self, stamp: &Stamp, op: &Op, _: &Merges) -> Operation<Self> {
         if let Op::Add(amount) = op {
+            self.0
+                .check_room(stamp, |sum| sum.checked_add(*amount).is_some())?;
             return Ok(Some(self.add(stamp, *amount)));
         }
         Ok(None)
@@ -84,6 +87,8 @@ impl Operated for PnCounter {
 impl Operated for GCounter {
     fn operate(&self, stamp: &Stamp, op: &Op, _: &Merges) -> Operation<Self> {
         if let Op::Increase(amount) = op {
+            self.0
+                .check_room(stamp, |sum| sum.checked_add(*amount).is_some())?;
             return Ok(Some(self.add(stamp, *amount)));
         }
         Ok(None)

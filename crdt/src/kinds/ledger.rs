@@ -9,7 +9,7 @@ use crate::kinds::bounded::Row;
 use crate::kinds::leaf::{Leaf, wire_of_leaf};
 use crate::wire::{StoreReader, StoreWriter, Wire};
 use crate::{
-    CausalContext, Contexts, DecodeObject, Dot, DotFun, DotStore, Edit, Receipt, Receipts,
+    ApplyOp, CausalContext, Contexts, DecodeObject, Dot, DotFun, DotStore, Edit, Receipt, Receipts,
     ReplicaId, Stamp,
 };
 
@@ -82,6 +82,24 @@ impl<V: Tally + Clone> Ledger<V> {
             // A later entry was removed, which includes all of this one.
             Some((seen, _)) if *seen >= dot => Cow::Owned(V::default()),
             Some((_, removed)) => Cow::Owned(entry.tally.since(&removed.tally)),
+        }
+    }
+
+    /// Refuses an operation for which the sum of the writer's replica has no room.
+    pub(crate) fn check_room(
+        &self,
+        by: &Stamp,
+        fits: impl FnOnce(&V) -> bool,
+    ) -> Result<(), ApplyOp> {
+        let mut own = self.entries.replica(by.dot.replica);
+        let last = own.next_back();
+        let is_continued = |dot: Dot| by.claim_after.is_some_and(|after| after <= dot.counter);
+
+        match last {
+            Some((dot, entry)) if is_continued(dot) && !fits(&entry.tally) => {
+                Err(ApplyOp::Overflow)
+            }
+            Some(_) | None => Ok(()),
         }
     }
 

@@ -262,10 +262,16 @@ fn two_kinds_created_at_once_are_both_kept() {
 }
 
 #[test]
-fn sums_stay_at_the_ends_of_their_range() {
+fn an_amount_beyond_the_range_of_a_sum_is_refused() {
     let mut object = Object::new();
     write(&mut object, &stamp(A, 1), &Op::Add(i64::MAX));
-    write(&mut object, &stamp(A, 2), &Op::Add(5));
+    let next = Stamp {
+        claim_after: Some(1),
+        ..stamp(A, 2)
+    };
+    let refused = object.apply(&next, &Op::Add(5), &Merges::default());
+    assert_eq!(refused, Err(ApplyOp::Overflow));
+
     write(&mut object, &stamp(B, 1), &Op::Add(i64::MAX));
     assert_eq!(
         object.as_counter().unwrap().value(),

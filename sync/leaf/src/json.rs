@@ -25,7 +25,7 @@ pub fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
 pub const fn refusal_code(error: &ApplyOp) -> &'static str {
     match error {
         ApplyOp::WrongKind { .. } | ApplyOp::NoRecord => "wrong_kind",
-        ApplyOp::TooLarge { .. } | ApplyOp::TooMany { .. } => "too_large",
+        ApplyOp::TooLarge { .. } | ApplyOp::TooMany { .. } | ApplyOp::Overflow => "too_large",
         ApplyOp::MissingRecord => "not_found",
         ApplyOp::MergeRefused(_) => "payload_refused",
         ApplyOp::FencedOff(_) => "fenced_off",
