@@ -45,6 +45,21 @@ pub struct FileProperty {
     pub value: String,
 }
 
+impl FileProperty {
+    /// The namespace of the properties that synced folders set.
+    pub const OWN: &str = "urn:meshwork";
+    /// The name for the parts of a path to which only the owner has access.
+    pub const PRIVATE: &str = "private";
+    /// The name for the parts to which the owner and the group have access.
+    pub const CLOSED: &str = "closed";
+
+    /// Whether the property closes the file, or a directory above it, to other users.
+    #[must_use]
+    pub fn is_mode(&self) -> bool {
+        self.namespace == Self::OWN && [Self::PRIVATE, Self::CLOSED].contains(&self.name.as_str())
+    }
+}
+
 /// The place of the content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FileBody {

@@ -49,6 +49,9 @@ pub(super) struct SyncMarker {
 const NOTE: &str = "This folder is in sync with a mesh. Without this file, Meshwork neither \
 changes nor deletes anything here. Stop the sync with `meshwork folder stop`.";
 
+const DAMAGED: &str = "the file .meshwork/folder.json is damaged, so nothing is synced. Other files may be \
+spoilt, too: run `meshwork folder stop`, and sync a new, empty folder";
+
 impl SyncMarker {
     pub(super) fn new(mesh: String, target: String, replica: String) -> Self {
         Self {
@@ -70,7 +73,10 @@ impl SyncMarker {
         };
         let mut text = Vec::new();
         file.take(MARKER_BYTES_MAX).read_to_end(&mut text)?;
-        Ok(Some(serde_json::from_slice(&text)?))
+
+        let damaged =
+            |error| io::Error::new(io::ErrorKind::InvalidData, format!("{DAMAGED} ({error})"));
+        serde_json::from_slice(&text).map(Some).map_err(damaged)
     }
 
     /// Writes the marker atomically.

@@ -38,6 +38,7 @@ mod follow;
 mod hints;
 mod host;
 mod journal;
+mod last_check;
 mod lending;
 mod list;
 mod lost_versions;

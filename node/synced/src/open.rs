@@ -30,6 +30,7 @@ use super::confirmed::ConfirmedContents;
 use super::content::is_of;
 use super::control::{self, SyncMarker, is_control};
 use super::journal::RecordFile;
+use super::last_check::LastCheck;
 use super::past::PastVersions;
 use super::patterns::{ScannedPatterns, is_kept};
 use super::problem::{FolderFailure, SyncFailure};
@@ -48,6 +49,7 @@ pub(super) struct OpenFolder {
     pub(super) disk: ProbedDisk,
     pub(super) state: Locked<FolderState>,
     pub(super) records: RecordFile,
+    pub(super) last_check: LastCheck,
     pub(super) ignore: RwLock<Arc<IgnoreRules>>,
     /// Locked for this process. Its time shows that of the disk.
     pub(super) lock: File,
@@ -88,18 +90,19 @@ impl OpenFolder {
     ) -> Result<Self, FolderFailure> {
         let FolderPlace { path, target } = place;
         let folder = open_beneath(&path)?;
-        let marker = SyncMarker::read(&folder)?.ok_or(FolderFailure::NoMarker)?;
+        let mut marker = SyncMarker::read(&folder)?.ok_or(FolderFailure::NoMarker)?;
         check_marker(&marker, &mesh, &target)?;
         let lock = control::lock(&folder)?;
         clean(&folder);
         let disk = ProbedDisk::probe(&folder)?;
-        let (records, restored) = RecordFile::open(&folder, &disk.rules)?;
+
         let own = mesh.replica();
-        let mut past = PastVersions::open(
-            &super::data_folder(&mesh)?,
-            &own.to_string(),
-            &marker.target,
-        )?;
+        let data_folder = super::data_folder(&mesh)?;
+        let last_check = LastCheck::of(&data_folder, &own.to_string(), &folder);
+        last_check.drop_restored_records(&folder, &mut marker)?;
+
+        let (records, restored) = RecordFile::open(&folder, &disk.rules)?;
+        let mut past = PastVersions::open(&data_folder, &own.to_string(), &marker.target)?;
         past.age = match marker.replica == own.to_string() {
             true => marker.age,
             false => FolderAge::Joining,
@@ -118,6 +121,7 @@ impl OpenFolder {
             disk,
             state: Locked::new(state),
             records,
+            last_check,
             ignore: RwLock::default(),
             lock,
             pinned: Locked::default(),
@@ -173,7 +177,7 @@ impl OpenFolder {
         // If the disk was unmounted meanwhile, the files only seem to be absent.
         self.check()?;
         if self.records.is_replaced(&self.folder, &self.disk)? {
-            self.store_age(FolderAge::Restored);
+            self.last_check.note_restore()?;
             return Err(FolderFailure::Replaced);
         }
 

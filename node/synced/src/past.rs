@@ -119,7 +119,11 @@ impl FolderPast for PastVersions {
     }
 
     fn is_chosen(&self, file: &DiskFile) -> bool {
-        self.chosen.contains(file) || self.confirmed.contains(&file.path)
+        self.chosen.contains(file) || self.is_confirmed(file)
+    }
+
+    fn is_confirmed(&self, file: &DiskFile) -> bool {
+        self.confirmed.contains(&file.path)
     }
 
     fn predates_history(&self, file: &DiskFile) -> bool {

@@ -25,9 +25,9 @@ pub(super) struct PrivateParts {
 
 /// The properties of a version. Earlier releases and WebDAV preserve properties. Release 0.4.0
 /// applies only the first, so each mask has its own.
-pub(super) const NAMESPACE: &str = "urn:meshwork";
-const PRIVATE: &str = "private";
-const CLOSED: &str = "closed";
+pub(super) const NAMESPACE: &str = FileProperty::OWN;
+const PRIVATE: &str = FileProperty::PRIVATE;
+const CLOSED: &str = FileProperty::CLOSED;
 
 /// The bit of the file itself.
 const FILE: u64 = 1;

@@ -246,6 +246,7 @@ impl FolderRunner {
         let folder = Arc::clone(&self.folder);
         let stored = off_runtime(move || {
             folder.update_marker(|marker| marker.checked_ns = Some(checked_ns))?;
+            folder.last_check.store(checked_ns)?;
             Ok(chosen::expire(&folder.folder)?)
         });
         if let Err(error) = stored.await {

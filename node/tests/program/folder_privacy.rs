@@ -109,6 +109,13 @@ fn closed_files_and_directories_stay_closed() {
     one.sh("chmod o= later");
     two.until_mode("later", 0o640);
 
+    // A folder that joins later has no earlier file whose mode it could keep.
+    one.sh("echo raised >../pay");
+    let raised = one.album.with_file_name("pay");
+    one.site
+        .ok(&["files", "put", "photos/album/", raised.to_str().unwrap()]);
+    Desk::new(Site::joined("cyd", &one.site.invite()), &[]).until_mode("pay", 0o640);
+
     one.sh("rm -r team");
     two.until_gone("team");
     let plan = two.album.join("team/plan");

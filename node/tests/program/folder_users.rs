@@ -83,11 +83,8 @@ fn a_restore_and_an_old_copy_undo_no_work() {
     let expected = one.tree();
     for restore in ["rm *; cp -a ../backup/* .", "rm *; cp -a ../backup/. ."] {
         one.sh(restore);
-        // Without the hidden folder, the user may have wanted the old files.
-        if restore.contains("backup/*") {
-            one.until_asking();
-            one.folder("undo");
-        }
+        one.until_asking();
+        one.folder("undo");
         eventually(restore, || (one.tree() == expected).then_some(()));
         one.wait();
         one.site

@@ -12,7 +12,9 @@ use meshwork_crdt::{ApplyOp, CausalContext, Dot, Draft, Limits, Object, Op};
 use meshwork_membership::planted::{Bug, planted};
 use meshwork_protocol::Node;
 use meshwork_store::content::{ContentId, PinnedContent};
-use meshwork_store::file_value::{FileBody, FileReference, FileValue, INLINE_BYTES_MAX};
+use meshwork_store::file_value::{
+    FileBody, FileProperty, FileReference, FileValue, INLINE_BYTES_MAX,
+};
 use meshwork_store::internals::LentContent;
 use meshwork_sync::{Expires, Found, Key, Level, ReadError, WriteError, Written};
 use tracing::Instrument;
@@ -21,6 +23,7 @@ use super::error::FileError;
 use super::info::{FileInfo, NewFile};
 use super::reader::{FileReader, FileSource};
 use super::references::{ContentUse, key_of, new_reference, uses_in, would_wait};
+use super::second_copy::stays_alone;
 use super::upload::{FileUpload, ReceivedFile, RelayedContent, UploadOrigin};
 use super::upload_quota::UploadQuota;
 use crate::mesh::{Mesh, Options, RequestError};
@@ -33,6 +36,8 @@ pub struct FileEntry {
     mesh: Mesh,
     key: Key,
     options: Options,
+    /// Whether a new version is closed to other users as far as the present one.
+    keeps_mode: bool,
 }
 
 /// A file that exists.
@@ -207,7 +212,12 @@ impl FileRule {
 
 impl FileEntry {
     pub const fn new(mesh: Mesh, key: Key, options: Options) -> Self {
-        Self { mesh, key, options }
+        Self {
+            mesh,
+            key,
+            options,
+            keeps_mode: false,
+        }
     }
 
     pub const fn key(&self) -> &Key {
@@ -347,7 +357,7 @@ impl FileEntry {
         Ok(FileReader::new(FileInfo::of(file), source))
     }
 
-    /// Writes the file. Its content is on this node.
+    /// Writes the file, which stays closed if a synced folder has closed it. Its content is on this node.
     ///
     /// The write continues if the future is dropped.
     pub async fn put(
@@ -357,7 +367,11 @@ impl FileEntry {
         rule: FileRule,
     ) -> Result<(FileInfo, Written), FileError> {
         let version = self.version(content, properties);
-        self.write(version, rule).await
+        let entry = Self {
+            keeps_mode: true,
+            ..self.clone()
+        };
+        entry.write(version, rule).await
     }
 
     /// Creates a version of the file, which [`write`](Self::write) stores. Its content is on this
@@ -450,7 +464,15 @@ impl FileEntry {
             self.contents()?.note_version(&self.key, id);
             self.contents()?.protect(id);
         }
-        Ok((info, written?.ok_or(FileError::Changed)?))
+
+        let mut written = written?.ok_or(FileError::Changed)?;
+        let awaits_copy = self.options.level == Level::Auto && written.acknowledged > 0;
+        if let Some(id) = stored.filter(|_| awaits_copy)
+            && Box::pin(stays_alone(&self.mesh, &self.contents()?, id)).await
+        {
+            written.acknowledged = 0;
+        }
+        Ok((info, written))
     }
 
     /// Lets other members keep the content of an existing version. Without a pinned `content`, a synced
@@ -537,8 +559,18 @@ impl FileEntry {
         file: Option<FileValue>,
         rule: FileRule,
     ) -> Result<Option<Written>, FileError> {
-        let (key, value) = (self.key.clone(), file.map(|file| file.encode(&self.key)));
-        let change = move |draft: &mut Draft<'_>| replace(&key, value.as_deref(), &rule, draft);
+        let key = self.key.clone();
+        let keeps_mode = self.keeps_mode;
+        let change = move |draft: &mut Draft<'_>| {
+            let value = file.clone().map(|mut file| {
+                if keeps_mode {
+                    file.properties.extend(mode_of(&key, draft.object()));
+                }
+                file.encode(&key)
+            });
+            replace(&key, value.as_deref(), &rule, draft)
+        };
+
         let changed = self
             .mesh
             .change_until(&self.key, change, Expires::default(), self.options);
@@ -579,6 +611,13 @@ async fn in_background(
     spawn(change.in_current_span())
         .await
         .map_err(std::io::Error::other)?
+}
+
+/// Returns the properties that close the latest version of a file.
+fn mode_of(key: &Key, object: &Object) -> impl Iterator<Item = FileProperty> + use<> {
+    let latest = files_in(key, object).into_iter().next();
+    let properties = latest.into_iter().flat_map(|it| it.properties);
+    properties.filter(FileProperty::is_mode)
 }
 
 /// Replaces the value of a key, unless the rule forbids it.

@@ -16,6 +16,7 @@ pub(crate) mod permission;
 mod reader;
 pub(crate) mod references;
 pub(crate) mod rewind;
+mod second_copy;
 pub(crate) mod upload;
 mod upload_quota;
 mod yielding;

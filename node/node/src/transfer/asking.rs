@@ -68,6 +68,11 @@ impl Contents {
     /// Whether one of these holders or a connected member promises to keep a content.
     pub(crate) async fn is_kept_elsewhere(&self, id: ContentId, holders: Vec<NodeId>) -> bool {
         let members = BTreeSet::from_iter(holders.into_iter().chain(self.0.net.connected()));
+        self.is_kept_by(id, members).await
+    }
+
+    /// Whether one of these members promises to keep a content.
+    pub(crate) async fn is_kept_by(&self, id: ContentId, members: BTreeSet<NodeId>) -> bool {
         let wishes = [(id, KeepWish::Tell)];
         let answers = stream::iter(members).map(|it| self.ask_to_keep(it, &wishes));
         answers

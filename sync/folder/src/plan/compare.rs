@@ -14,6 +14,8 @@ pub(super) struct UserChange<'a> {
     pub(super) content: Content,
     /// The name in the mesh.
     pub(super) name: FolderPath,
+    /// Whether the file replaces the versions in the mesh even without a record of them.
+    pub(super) is_confirmed: bool,
 }
 
 impl<'a> Planner<'a> {
@@ -232,6 +234,7 @@ impl<'a> Planner<'a> {
             file,
             content,
             name,
+            is_confirmed: false,
         });
     }
 

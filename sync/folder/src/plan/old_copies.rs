@@ -31,7 +31,7 @@ pub enum FolderAge {
     Current,
     /// The files without a record were there before the sync began.
     Joining,
-    /// The folder was restored from a backup by mistake, or together with its records.
+    /// The folder was restored from a backup by mistake.
     Restored,
     /// The folder has old files, and only its user knows whether they are wanted.
     Doubted,
@@ -68,6 +68,11 @@ pub trait FolderPast: fmt::Debug {
         false
     }
 
+    /// Whether a user has decided that this old file replaces the one in the mesh.
+    fn is_confirmed(&self, _file: &DiskFile) -> bool {
+        false
+    }
+
     /// Whether a file is so old that the history of the mesh may lack its deletion.
     fn predates_history(&self, _file: &DiskFile) -> bool {
         false
@@ -84,7 +89,10 @@ impl<'a> Planner<'a> {
         let chosen = self.changes.extract_if(.., |it| past.is_chosen(it.file));
         let chosen = Vec::from_iter(chosen);
         let age = self.judge_others(past);
-        self.changes.extend(chosen);
+        self.changes.extend(chosen.into_iter().map(|it| UserChange {
+            is_confirmed: past.is_confirmed(it.file),
+            ..it
+        }));
         age
     }
 

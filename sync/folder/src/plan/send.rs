@@ -42,14 +42,20 @@ impl<'a> Planner<'a> {
                 Some(known) if known.name != change.name => Some(known),
                 Some(_) | None => gone_by_content.get_mut(&change.content).and_then(Vec::pop),
             };
-            let replaced = known.filter(|known| known.name == change.name);
-            let seen = replaced.into_iter().flat_map(|file| &file.versions);
+            let seen = match known.filter(|known| known.name == change.name) {
+                Some(replaced) => replaced.versions.clone(),
+                None if change.is_confirmed => {
+                    let present = self.view.mesh.get(&change.name).into_iter().flatten();
+                    present.map(|version| version.id).collect()
+                }
+                None => Vec::new(),
+            };
             let new = NewVersion {
                 file: change.file.clone(),
                 content: change.content,
                 name: change.name.clone(),
                 executable: self.is_executable(change, instead_of),
-                seen: seen.copied().collect(),
+                seen,
                 instead_of: instead_of.cloned(),
             };
             self.add_transfer(Step::Send(new));
