@@ -180,6 +180,9 @@ pub(crate) mod meta {
     /// Prefix for a namespace with files. The record contains the time from which its history is
     /// complete.
     pub(crate) const HISTORY_GAP: &[u8] = b"history-gap/";
+    /// Prefix for two bytes of the hash of a namespace. The record contains the time of the latest
+    /// deletion that the history has no room for.
+    pub(crate) const LOST_DELETION: &[u8] = b"lost-deletion/";
     /// Prefix for the position of a key that this node has renewed. The record contains the time by
     /// which the replicas must have the renewal.
     pub(crate) const RENEWED: &[u8] = b"renewed/";

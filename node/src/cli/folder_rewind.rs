@@ -82,6 +82,7 @@ pub(super) fn run(door: &NodeClient, args: &RewindArgs) -> Result<(), Failure> {
     }
 
     preview(&plan, &place, args)?;
+    tell_earlier_versions(&plan, &place);
     tell_side_effects(&place, &gaps);
     if args.dry_run || !has_changes {
         return conclude(&plan.kept, &gaps, &place);
@@ -167,6 +168,19 @@ fn tell_unchanged(args: &RewindArgs) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Names the files that return to a version from before the chosen time.
+fn tell_earlier_versions(plan: &ShownPlan, place: &SyncedPath) {
+    for file in &plan.files {
+        if let Some(replaced_ms) = file.replaced_ms {
+            output::note(format_args!(
+                "# {} returns to its version until {}: the history has thinned out the next ones",
+                name_of(&file.key.0, place),
+                moment(replaced_ms)
+            ));
+        }
+    }
+}
+
 /// Names the results of a rewind that its list of changes does not show.
 fn tell_side_effects(place: &SyncedPath, gaps: &[String]) {
     if let Some(deleted) = &place.folder.deleted {
@@ -220,6 +234,7 @@ fn preview(plan: &ShownPlan, place: &SyncedPath, args: &RewindArgs) -> Result<()
             RewindAction::Replace => "replace",
             RewindAction::Restore => "restore",
             RewindAction::Delete => "delete ",
+            RewindAction::Resolve => "resolve",
         };
         output::line(format_args!("{action}  {}", name_of(&file.key.0, place)))?;
     }
@@ -238,7 +253,7 @@ fn preview(plan: &ShownPlan, place: &SyncedPath, args: &RewindArgs) -> Result<()
     output::line(format_args!(
         "Back to {}: {} to replace, {} to restore, {} to delete.",
         moment(args.to),
-        count(RewindAction::Replace),
+        count(RewindAction::Replace) + count(RewindAction::Resolve),
         count(RewindAction::Restore),
         count(RewindAction::Delete)
     ))

@@ -99,17 +99,20 @@ pub(super) fn each_deleted(
     prefix: &Prefix,
     timeout: Duration,
     mut each: impl FnMut(&[WithJson<DeletedKey>]) -> Result<bool, Failure>,
-) -> Result<Silent, Failure> {
-    let (mut silent, mut after) = (Silent::default(), None);
+) -> Result<ListingGaps, Failure> {
+    let mut gaps = ListingGaps::default();
+    let mut after = None;
     loop {
         let path = ApiPath::from("deleted").with("prefix", prefix_bytes(prefix));
         let path = path.within(timeout).with_some("after", after);
         let page: DeletedPage<WithJson<DeletedKey>> = door.get(path)?;
-        silent.note(&page.silent);
+        gaps.silent.note(&page.silent);
+        gaps.lost_until_ms = gaps.lost_until_ms.max(page.lost_until_ms);
+
         let goes_on = each(&page.deleted)?;
         after = page.next.map(|Bytes(next)| next);
         if after.is_none() || !goes_on {
-            return Ok(silent);
+            return Ok(gaps);
         }
     }
 }
@@ -119,6 +122,36 @@ pub(super) fn has_deleted(door: &NodeClient, prefix: &str) -> Result<bool, Failu
     let page: DeletedPage<DeletedKey> =
         door.get(ApiPath::from("deleted").with("prefix", prefix))?;
     Ok(!page.deleted.is_empty() || page.next.is_some() || !page.silent.is_empty())
+}
+
+/// The reasons why a listing of deleted keys may lack some.
+#[derive(Debug, Default)]
+pub(super) struct ListingGaps {
+    pub(super) silent: Silent,
+    lost_until_ms: Option<u64>,
+}
+
+impl ListingGaps {
+    /// Fails if the listing lacks keys that may have been deleted after `since_ms`.
+    pub(super) fn check(&self, since_ms: u64) -> Result<(), Failure> {
+        if let Some(until_ms) = self.lost_until_ms.filter(|it| *it > since_ms) {
+            let until = moment(until_ms);
+            let message = format!(
+                "keys that were deleted until {until} may be missing: the history had no room for them"
+            );
+            return Err(Failure::new(Exit::Incomplete, message)
+                .hint("restore these keys from a backup: `meshwork restore --help`"));
+        }
+        Ok(())
+    }
+
+    /// Warns on standard error that the listing may lack keys.
+    pub(super) fn tell(&self) {
+        self.silent.tell(", and may have more deleted keys");
+        if let Err(gap) = self.check(0) {
+            output::note(format_args!("# {}", gap.message));
+        }
+    }
 }
 
 /// The names of the replicas that did not answer.
@@ -206,7 +239,7 @@ fn describe_file(key: &Key, value: &KeyValue<'_>) -> Option<String> {
 
 fn print_deleted(door: &NodeClient, prefix: &Prefix, args: &HistoryArgs) -> Result<(), Failure> {
     let mut listed = 0;
-    let silent = each_deleted(door, prefix, args.timeout, |keys| {
+    let gaps = each_deleted(door, prefix, args.timeout, |keys| {
         for deleted in keys.iter().take(args.limit - listed) {
             listed += 1;
             if args.json {
@@ -218,7 +251,7 @@ fn print_deleted(door: &NodeClient, prefix: &Prefix, args: &HistoryArgs) -> Resu
         }
         Ok(listed < args.limit)
     })?;
-    silent.tell(", and may have more deleted keys");
+    gaps.tell();
     if listed >= args.limit {
         output::person(format_args!(
             "# only the first {listed} are shown; --limit shows more"
@@ -272,6 +305,10 @@ fn purge(door: &NodeClient, key: &Key, args: &HistoryArgs) -> Result<(), Failure
             answer.purged
         ))?;
     }
+    output::note(format_args!(
+        "# if this is a file of a synced folder, the trash on each machine still has it. `meshwork erase {}` removes it there, too",
+        meshwork::internals::shell_word(key)
+    ));
     if silent.0.is_empty() {
         return Ok(());
     }

@@ -127,12 +127,12 @@ fn undelete(
 
 fn undelete_all(door: &NodeClient, prefix: &Prefix, args: &UndeleteArgs) -> Result<(), Failure> {
     let mut keys = Vec::new();
-    let silent = each_deleted(door, prefix, args.reach.timeout, |deleted| {
+    let gaps = each_deleted(door, prefix, args.reach.timeout, |deleted| {
         let deleted = deleted.iter();
         keys.extend(deleted.filter_map(|deleted| key::of_bytes(&deleted.key)));
         Ok(true)
     })?;
-    silent.tell(", and may have more deleted keys");
+    gaps.tell();
     if keys.is_empty() {
         return Err(none_deleted(prefix));
     }
@@ -165,8 +165,10 @@ fn undelete_all(door: &NodeClient, prefix: &Prefix, args: &UndeleteArgs) -> Resu
         output::line(format_args!("Restored {restored}."))?;
     }
     ended?;
-    silent.tell(": run the same command again when they are online");
-    Ok(all.check()?)
+    gaps.silent
+        .tell(": run the same command again when they are online");
+    all.check()?;
+    gaps.check(args.at.unwrap_or(0))
 }
 
 /// Parses a past time, and returns it in milliseconds since 1970.

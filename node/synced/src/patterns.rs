@@ -283,7 +283,7 @@ pub(super) fn is_out_of_reach(error: &io::Error) -> bool {
     matches!(error.kind(), CrossesDevices | PermissionDenied)
 }
 
-fn has_patterns(path: &FolderPath) -> bool {
+pub(super) fn has_patterns(path: &FolderPath) -> bool {
     path.file_name() == IGNORE_FILE.as_bytes()
 }
 

@@ -11,6 +11,7 @@ use meshwork_node::{FileError, Options, RequestError};
 use meshwork_sync::{HistoryPage, Key, ReadError};
 
 use super::open::OpenFolder;
+use super::patterns::has_patterns;
 use super::problem::{FolderFailure, SyncFailure};
 
 /// The number of files that are examined concurrently.
@@ -20,7 +21,7 @@ const EXAMINED_AT_ONCE: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RewindPlan {
     /// The files that differ from their state at that time, or may do so.
-    pub files: Vec<(Key, FileRewind)>,
+    pub files: Vec<(Key, RewindFinding)>,
     /// The time from which the history has no gap, in milliseconds since 1970. It is `None` if a
     /// server cannot tell.
     pub complete_since_ms: Option<u64>,
@@ -81,15 +82,26 @@ impl OpenFolder {
                 FileRewind::Unknown
             } else if finding.change == FileRewind::Delete && is_moved {
                 FileRewind::MovedIn
+            } else if self.replaces_patterns(&key, finding.change, path) {
+                FileRewind::Patterns
             } else {
                 finding.change
             };
-            (key, change)
+            (key, RewindFinding { change, ..finding })
         });
         Ok(RewindPlan {
-            files: files.filter(|it| it.1 != FileRewind::Stays).collect(),
+            files: files
+                .filter(|it| it.1.change != FileRewind::Stays)
+                .collect(),
             complete_since_ms: Some(complete_since_ms).filter(|it| *it < u64::MAX),
         })
+    }
+
+    /// Whether a change gives a file other ignore patterns, although the user has not named that file.
+    fn replaces_patterns(&self, key: &Key, change: FileRewind, named: Option<&FolderPath>) -> bool {
+        matches!(change, FileRewind::Replace(_) | FileRewind::Resolve)
+            && self.name_of(key).is_some_and(|it| has_patterns(&it))
+            && !named.is_some_and(has_patterns)
     }
 
     /// Returns the findings for the files that may have changed since a time.

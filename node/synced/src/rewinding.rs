@@ -25,6 +25,8 @@ pub struct RewindChanges {
     pub restores: Vec<(Key, u64)>,
     /// The files to delete.
     pub deletions: Vec<Key>,
+    /// The files that lose their concurrent versions with these hashes.
+    pub resolutions: Vec<(Key, Vec<[u8; 32]>)>,
 }
 
 /// A state whose object is in the temporary file.
@@ -60,7 +62,8 @@ impl OpenFolder {
             .restores
             .iter()
             .map(|it| &it.0)
-            .chain(&changes.deletions);
+            .chain(&changes.deletions)
+            .chain(changes.resolutions.iter().map(|it| &it.0));
         if let Some(key) = keys.find(|it| !self.target.covers(it)) {
             return Err(FolderFailure::OtherFolder(key.to_string()));
         }
@@ -72,11 +75,14 @@ impl OpenFolder {
         }
         let mut restored = restored?;
 
-        let deletions = if restored.failed.is_empty() {
+        let mut deletions = if restored.failed.is_empty() {
             Vec::from_iter(changes.deletions.iter().map(|key| (key, FileRule::None)))
         } else {
             self.duplicates_among(&changes.deletions, &mut restored)
         };
+
+        let resolutions = changes.resolutions.iter();
+        deletions.extend(resolutions.map(|(key, roots)| (key, FileRule::None.over(roots.clone()))));
 
         let deleted = self.wait_all(deletions.iter().map(|(key, rule)| async move {
             Ok(self.rewound_entry(key).delete(rule.clone()).await?)

@@ -64,6 +64,31 @@ fn a_file_with_a_purged_history_does_not_count_as_new() {
 }
 
 #[test]
+#[ignore = "long"]
+fn a_rewind_deletes_a_later_concurrent_version_and_leaves_the_patterns() {
+    let ann = Desk::new(Site::founded("ann"), &[]);
+    ann.change("echo good >letter; echo '*.log' >.meshignore");
+    let before = now();
+    ann.change("echo secret >>.meshignore; echo 1 >secret");
+
+    let site = Site::joined("bob", &ann.site.invite());
+    let album = site.root.path().join("Album");
+    ann.sh(&format!("mkdir {album:?}; echo spoilt >{album:?}/letter"));
+    let bob = Desk::new(site, &[]);
+    eventually("both versions are shown", || {
+        ann.names().contains("letter (").then_some(())
+    });
+
+    ann.site
+        .refuses(&ann.rewind(&before), INCOMPLETE, "not rewound: .meshignore");
+    eventually("only the good version remains", || {
+        (bob.names() == "letter " && text(&bob, "letter") == "good\n").then_some(())
+    });
+    ann.wait();
+    assert!(!ann.site.ok(&["files", "ls", "photos/"]).contains("secret"));
+}
+
+#[test]
 fn a_period_without_a_history_is_a_gap_after_a_restart() {
     let mut desk = Desk::new(Site::founded("ann"), &[]);
     desk.change("echo good >letter");
@@ -143,6 +168,32 @@ fn files_that_a_user_copies_back_with_their_dates_stay() {
     until_equal("the good files arrive", &desks, &names);
     desks[0].wait();
     assert_eq!(desks[1].tree(), good);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_folder_that_is_restored_with_its_hidden_folder_keeps_its_old_files() {
+    for is_stopped in [false, true] {
+        let mut ann = Desk::new(Site::founded("ann"), &[]);
+        ann.change("for n in 1 2 3 edited deleted; do echo $n >$n; done");
+        ann.sh("cp -a . ../backup");
+        ann.change("echo spoilt >edited; rm deleted");
+
+        if is_stopped {
+            ann.site.stop();
+        }
+        ann.sh("cd ..; mv Album spoilt; cp -a backup Album");
+        if is_stopped {
+            ann.site.up();
+        }
+
+        ann.until_asking();
+        assert_eq!(ann.sh("cat edited deleted"), "edited\ndeleted\n");
+        ann.folder("confirm");
+        ann.wait();
+        assert_eq!(ann.names(), "1 2 3 deleted edited ");
+        assert_eq!(ann.sh("cat edited deleted"), "edited\ndeleted\n");
+    }
 }
 
 #[test]

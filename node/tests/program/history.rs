@@ -50,7 +50,13 @@ fn an_overwritten_value_is_chosen_by_its_number_or_time_and_purged() {
     assert_eq!(site.fails(&none).0, 4);
     let local = ["undelete", "notes/paper", "--at", "2999-01-01 12:00:00"];
     site.refuses(&local, 2, "is read as UTC");
-    site.ok(&["undelete", "notes/paper", "--at", "1h", "--replace"]);
+    // The key did not exist an hour ago.
+    let too_early = ["undelete", "notes/paper", "--at", "1h", "--replace"];
+    assert_eq!(site.fails(&too_early).0, 4);
+
+    let before = humantime::format_rfc3339_millis(std::time::SystemTime::now()).to_string();
+    site.ok(&["put", "notes/paper", "spoilt"]);
+    site.ok(&["undelete", "notes/paper", "--at", &before, "--replace"]);
     assert_eq!(site.ok(&["get", "notes/paper"]), "secret");
 
     site.ok(&["put", "notes/paper", "changed"]);

@@ -44,6 +44,10 @@ const SAFE_TO_IGNORE: &[(&str, &str)] = &[
         "0.4.0 does not report gaps, so later releases treat its whole history as incomplete",
     ),
     (
+        "lost-deletion/",
+        "0.4.0 reports no lost deletions, and the record changes no key",
+    ),
+    (
         "late-version/",
         "the record exists for moments, and changes no key. The version joins the history after the next \
      upgrade",

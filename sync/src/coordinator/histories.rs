@@ -169,6 +169,7 @@ impl Coordinator {
                 let message = if is_listing && node.io.peers.speaks(from, Terms::V8) {
                     Message::DeletedKeys {
                         complete_since_ms: page.complete_since_ms,
+                        lost_until_ms: page.lost_until_ms,
                         answer: Box::new(HistoryAnswer { id, page }),
                     }
                 } else {
@@ -191,15 +192,22 @@ impl Coordinator {
         message: Message,
         node: &mut LocalNode,
     ) -> Result<(), RejectMessage> {
-        let (HistoryAnswer { id, mut page }, complete_since_ms) = match message {
-            Message::History(answer) => (answer, OPEN_END),
+        let HistoryAnswer { id, page } = match message {
+            Message::History(mut answer) => {
+                answer.page.complete_since_ms = OPEN_END;
+                answer
+            }
             Message::DeletedKeys {
-                answer,
+                mut answer,
                 complete_since_ms,
-            } => (*answer, complete_since_ms),
+                lost_until_ms,
+            } => {
+                answer.page.complete_since_ms = complete_since_ms;
+                answer.page.lost_until_ms = lost_until_ms;
+                *answer
+            }
             _ => return Err(RejectMessage::Unasked),
         };
-        page.complete_since_ms = complete_since_ms;
 
         if page.versions.len() > ANSWER_MAX || page.deleted.len() > AT_ONCE {
             return Err(RejectMessage::OverLimit { what: "history" });
@@ -217,7 +225,9 @@ impl Coordinator {
             return;
         };
         if !pending.responsible.contains(&from) {
+            // The small disk of a laptop says nothing about the history on the servers.
             page.complete_since_ms = 0;
+            page.lost_until_ms = None;
         }
         if pending.waiting.remove(&from) {
             pending.page.merge(page);

@@ -26,6 +26,7 @@ use crate::history::gaps::HistoryGaps;
 use crate::history::late_versions::LateVersions;
 use crate::history::lately_kept::LatelyKept;
 use crate::history::log::StateLog;
+use crate::history::lost_deletions;
 use crate::history::pending::PendingStates;
 use crate::history::segment::LoggedState;
 use crate::history::state::{At, PastRecord};
@@ -239,6 +240,10 @@ impl History {
             if is_omitted && removes(&entry.object, delta) {
                 self.gaps.note_omission(key.namespace(), io);
             }
+        }
+
+        if verdict.deleted && verdict.retention == Retention::None {
+            lost_deletions::note(key.namespace(), merge.day_ms, io);
         }
 
         let next = self.carry_out(key, entry, verdict, io);
@@ -505,7 +510,12 @@ impl History {
             if !self.log.shrink(room, until_ms, io)? || !self.exceeds(bytes_max) {
                 break;
             }
-            aged.iter().for_each(|aged| self.drop_past(aged, io));
+            if let Some(aged) = aged {
+                self.drop_past(&aged, io);
+                if aged.deleted {
+                    lost_deletions::note(aged.key.namespace(), aged.at.until_ms, io);
+                }
+            }
             self.shrunk = Some(record);
         }
         Ok(())

@@ -21,6 +21,7 @@ mod lately_kept;
 pub(crate) mod log;
 #[cfg(test)]
 mod log_tests;
+mod lost_deletions;
 mod originals;
 mod pending;
 pub(crate) mod reading;

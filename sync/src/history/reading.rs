@@ -7,6 +7,7 @@ use serde_bytes::ByteBuf;
 
 use crate::history::keeping::{AT_ONCE, AgedState, History, gone_key, is_past};
 use crate::history::log::StateLog;
+use crate::history::lost_deletions;
 use crate::history::state::{At, PastRecord};
 use crate::io::Io;
 use crate::key::{Key, Prefix};
@@ -62,13 +63,15 @@ impl History {
             }
             HistoryOf::Version { key, id } => version_here_of(key, *id, &self.log, io, policies)?,
             HistoryOf::Deleted { prefix, after } => {
-                let kept_ms = policies.history(&prefix.namespace).as_millis();
-                let kept_ms = u64::try_from(kept_ms).unwrap_or(u64::MAX);
+                let kept_for = policies.history(&prefix.namespace);
+                let kept_ms = u64::try_from(kept_for.as_millis()).unwrap_or(u64::MAX);
+                let lost_ms = lost_deletions::latest_ms(&prefix.namespace, io)?;
                 let gap_end_ms = self.gaps.end_ms(&prefix.namespace, holdings, io);
 
                 let after = after.as_deref().map(Vec::as_slice);
                 HistoryPage {
                     complete_since_ms: gap_end_ms.max(io.day_ms().saturating_sub(kept_ms)),
+                    lost_until_ms: lost_ms.filter(|it| !is_past(*it, kept_for, io.day_ms())),
                     ..deleted_here(prefix, after, io, policies, holdings)?
                 }
             }

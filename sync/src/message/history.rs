@@ -84,6 +84,10 @@ pub struct HistoryPage {
     // The released message has no such field, so `Message::DeletedKeys` carries it.
     #[serde(skip)]
     pub complete_since_ms: u64,
+    /// In a listing of deleted keys: the time of the latest deletion in the namespace that a replica
+    /// had no room for. Keys that were deleted until then may be missing.
+    #[serde(skip)]
+    pub lost_until_ms: Option<u64>,
 }
 
 /// A superseded state of a key.
@@ -185,6 +189,7 @@ impl HistoryPage {
         self.purged = self.purged.max(other.purged);
         // A replica without a gap may have been offline, and have missed the states that another has lost.
         self.complete_since_ms = self.complete_since_ms.max(other.complete_since_ms);
+        self.lost_until_ms = self.lost_until_ms.max(other.lost_until_ms);
     }
 
     /// Sorts the merged answer, and removes everything beyond the end of the shortest one.

@@ -340,12 +340,12 @@ pub enum Message {
     /// Asks for all bytes of a [`Message::Abridged`], because the sender lacks a content.
     #[doc(hidden)]
     AskOriginal { id: u64 },
-    /// Answers a [`Message::AskHistory`] for deleted keys, with the end of the latest gap in the
-    /// sender's history.
+    /// Answers a [`Message::AskHistory`] for deleted keys, with the gaps in the sender's history.
     #[doc(hidden)]
     DeletedKeys {
         answer: Box<HistoryAnswer>,
         complete_since_ms: u64,
+        lost_until_ms: Option<u64>,
     },
 }
 

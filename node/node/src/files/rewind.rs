@@ -9,6 +9,7 @@ use std::time::Duration;
 use meshwork_crdt::internals::live_dots;
 use meshwork_crdt::{CausalContext, Object};
 use meshwork_membership::NodeId;
+use meshwork_store::file_value::FileValue;
 use meshwork_sync::{Key, PastVersion, ReadError};
 
 use super::entry::{VALUE_BYTES_MAX, files_in};
@@ -28,6 +29,10 @@ pub enum FileRewind {
     Restore(u64),
     /// The file was created since.
     Delete,
+    /// The file has gained concurrent versions since. The finding has their contents.
+    Resolve,
+    /// The file has ignore patterns, and its earlier ones might send secrets. It therefore stays.
+    Patterns,
     /// The history does not show the state of the file at that time, so the file stays.
     Unknown,
     /// The file was moved here from a name that the rewind does not restore, so the file stays.
@@ -42,9 +47,23 @@ pub struct RewindFinding {
     /// Whether the change follows from the absence of a state, which a gap in the history would
     /// explain as well.
     pub is_inferred: bool,
-    /// The hashes of the contents to restore, or of those with which a new file began. Empty files
-    /// do not count.
+    /// The time at which the wanted state was replaced, if that is before the time of the rewind. The
+    /// states between were thinned out.
+    pub replaced_ms: Option<u64>,
+    /// The hashes of the contents to restore, of those with which a new file began, or of the
+    /// concurrent versions to delete. Only for the last, empty files count.
     pub contents: Vec<[u8; 32]>,
+}
+
+impl RewindFinding {
+    const fn certain(change: FileRewind, contents: Vec<[u8; 32]>) -> Self {
+        Self {
+            change,
+            is_inferred: false,
+            replaced_ms: None,
+            contents,
+        }
+    }
 }
 
 /// The result of a search in the history of a file.
@@ -66,16 +85,27 @@ pub async fn rewind_of(mesh: &Mesh, key: &Key, at_ms: u64) -> Result<RewindFindi
     let present = mesh.read_up_to(key, since, Options::default(), VALUE_BYTES_MAX);
     let present = present.await?.object;
     let is_file = !files_in(key, &present).is_empty();
-    if was_written_by(&present, at_ms) || present.shows_value() && !is_file {
-        return Ok(RewindFinding {
-            change: FileRewind::Stays,
-            is_inferred: false,
-            contents: Vec::new(),
-        });
+    let is_old = was_written_by(&present, at_ms);
+    let later = if is_old {
+        later_contents(key, &present, at_ms)
+    } else {
+        Vec::new()
+    };
+    if is_old && later.is_empty() || present.shows_value() && !is_file {
+        return Ok(RewindFinding::certain(FileRewind::Stays, Vec::new()));
     }
 
     let mut oldest = present.clone();
     let past = mesh.state_at(key, at_ms, &mut oldest).await?;
+
+    // A concurrent version replaces none, so the history usually lacks the state before its arrival.
+    let is_exact = matches!(&past, PastFile::Found(version, state)
+        if version.until_ms > at_ms && later_contents(key, state, at_ms).is_empty()
+            && !live_dots(state).common(&live_dots(&present)).is_empty());
+    if is_old && !is_exact {
+        return Ok(RewindFinding::certain(FileRewind::Resolve, later));
+    }
+
     let change = match &past {
         PastFile::Found(_, state) if contents_of(key, state) == contents_of(key, &present) => {
             FileRewind::Stays
@@ -87,14 +117,18 @@ pub async fn rewind_of(mesh: &Mesh, key: &Key, at_ms: u64) -> Result<RewindFindi
         PastFile::Deleted | PastFile::Absent => FileRewind::Delete,
     };
 
-    let (is_inferred, state) = match past {
-        PastFile::Found(version, state) => (version.until_ms <= at_ms, *state),
-        PastFile::Deleted | PastFile::Absent => (true, oldest),
+    let is_found = matches!(past, PastFile::Found(..));
+    let (replaced_ms, state) = match past {
+        PastFile::Found(version, state) => {
+            (Some(version.until_ms).filter(|it| *it <= at_ms), *state)
+        }
+        PastFile::Deleted | PastFile::Absent => (None, oldest),
     };
     let files = files_in(key, &state).into_iter().filter(|it| it.bytes > 0);
     Ok(RewindFinding {
         change,
-        is_inferred,
+        is_inferred: !is_found || replaced_ms.is_some(),
+        replaced_ms,
         contents: files.map(|it| it.root).collect(),
     })
 }
@@ -179,6 +213,21 @@ impl Mesh {
 fn may_have_predecessor(state: &Object) -> bool {
     let has_replaced_writer = state.version().replicas().len() > live_dots(state).replicas().len();
     has_replaced_writer || !state.removed().is_empty() || state.expires_ms().is_some()
+}
+
+/// Returns the hashes that only the versions after a time have in a state.
+fn later_contents(key: &Key, state: &Object, at_ms: u64) -> Vec<[u8; 32]> {
+    let mut earlier = BTreeSet::new();
+    let mut later = BTreeSet::new();
+    for (_, written, value) in state.as_register().into_iter().flat_map(|it| it.siblings()) {
+        let side = if written.wall_ms() <= at_ms {
+            &mut earlier
+        } else {
+            &mut later
+        };
+        side.extend(FileValue::decode(key, value).map(|it| it.root));
+    }
+    later.difference(&earlier).copied().collect()
 }
 
 /// Returns the hash and the executable bit of each version in a state.

@@ -4,7 +4,6 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use meshwork_crdt::{ApplyOp, Draft, Kind, Object, Op};
-use meshwork_store::file_value::FileValue;
 use meshwork_sync::{
     Config, Expires, HistoryOf, HistoryPage, Key, Lifetime, PastVersion, Prefix, ReadError,
     WriteError,
@@ -35,7 +34,8 @@ pub enum WantedVersion {
     Latest,
     /// The state with this [`PastVersion::id`].
     Id(u64),
-    /// The state that the key had at this time, in milliseconds since 1970.
+    /// The state that the key had at this time, in milliseconds since 1970. If that of a register was
+    /// thinned out, the latest earlier state takes its place.
     At(u64),
 }
 
@@ -289,40 +289,62 @@ impl Mesh {
         wanted: WantedVersion,
         timeout: Duration,
     ) -> Result<PastVersion, UndeleteError> {
-        let (mut found, mut before_ms) = (None, None);
-        let silent = loop {
-            if let WantedVersion::Id(id) = wanted {
+        let page = match wanted {
+            WantedVersion::Latest => self.history(key, None, timeout).await?,
+            WantedVersion::At(at_ms) => self.history_at(key, at_ms, timeout).await?,
+            WantedVersion::Id(id) => {
                 let key = key.clone();
-                let page = self.ask_history(HistoryOf::Version { key, id }, timeout);
-                let mut page = page.await?;
-                found = page.versions.pop();
-                break page.silent;
-            }
-            let page = self.history(key, before_ms, timeout).await?;
-            let mut versions = page.versions.into_iter();
-            match wanted {
-                WantedVersion::At(at_ms) => {
-                    let later = versions.take_while(|version| version.until_ms > at_ms);
-                    let first = later.last();
-                    let is_last = first.is_none();
-                    found = first.or(found);
-                    before_ms = page.before_ms.filter(|_| !is_last);
-                }
-                WantedVersion::Latest | WantedVersion::Id(_) => found = versions.next(),
-            }
-            if before_ms.is_none() {
-                break page.silent;
+                let of = HistoryOf::Version { key, id };
+                self.ask_history(of, timeout).await?
             }
         };
-        let silent = silent.into_iter().collect();
-        let found = match found {
-            Some(found) if found.object.is_empty() => {
-                self.past_version(key, found.id, timeout).await?
+
+        let first = page.versions.into_iter().next();
+        let found = self.with_object(key, first, timeout).await?;
+        let silent = page.silent.into_iter().collect();
+        found.ok_or(UndeleteError::NotFound { silent })
+    }
+
+    /// Returns a page with at most one state: that of the key at a time. If this state was thinned
+    /// out, the one before takes its place, because a later one may be the mistake to undo.
+    async fn history_at(
+        &self,
+        key: &Key,
+        at_ms: u64,
+        timeout: Duration,
+    ) -> Result<HistoryPage, RequestError<ReadError>> {
+        let mut page = self.history(key, None, timeout).await?;
+        let mut ended_after = None;
+        let ended_before = loop {
+            let later = page.versions.partition_point(|it| it.until_ms > at_ms);
+            ended_after = page.versions.drain(..later).next_back().or(ended_after);
+            if !page.versions.is_empty() || page.before_ms.is_none() {
+                break page.versions.drain(..).next();
             }
+            page = self.history(key, page.before_ms, timeout).await?;
+        };
+
+        let found = match self.with_object(key, ended_after, timeout).await? {
+            Some(found) if is_written_after(&found, at_ms) => ended_before.filter(|it| !it.deleted),
             found => found,
         };
-        let found = found.filter(|it| !is_later_file(key, it, wanted));
-        found.ok_or(UndeleteError::NotFound { silent })
+        page.versions.extend(found);
+        Ok(page)
+    }
+
+    /// Completes a listed state, which lacks its object if that is long.
+    async fn with_object(
+        &self,
+        key: &Key,
+        listed: Option<PastVersion>,
+        timeout: Duration,
+    ) -> Result<Option<PastVersion>, RequestError<ReadError>> {
+        match listed {
+            Some(listed) if listed.object.is_empty() => {
+                self.past_version(key, listed.id, timeout).await
+            }
+            whole => Ok(whole),
+        }
     }
 
     async fn ask_history(
@@ -339,16 +361,11 @@ impl Mesh {
     }
 }
 
-/// Whether a state is a file that was written after the wanted time. The history then lacks the wanted
-/// version, or the file did not exist yet.
-fn is_later_file(key: &Key, found: &PastVersion, wanted: WantedVersion) -> bool {
-    let WantedVersion::At(at_ms) = wanted else {
-        return false;
-    };
-    let state = found.object().unwrap_or_default();
-    let mut siblings = state.as_register().into_iter().flat_map(|it| it.siblings());
-    let is_file = siblings.any(|(.., value)| FileValue::decode(key, value).is_some());
-    is_file && !was_written_by(&state, at_ms)
+/// Whether a state is known to have begun after a time. Only registers record when they were written.
+fn is_written_after(version: &PastVersion, at_ms: u64) -> bool {
+    let state = version.object().unwrap_or_default();
+    let has_value = state.as_register().is_some_and(|it| it.latest().is_some());
+    has_value && !was_written_by(&state, at_ms)
 }
 
 /// Whether a state has a version that was written by a time.

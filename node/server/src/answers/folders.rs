@@ -55,10 +55,19 @@ pub struct RewoundFile {
     pub key: Bytes<'static>,
     /// The change that the file needs.
     pub action: RewindAction,
-    /// The version in the history. Absent for `delete`.
+    /// The version in the history. Absent for `delete` and `resolve`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "String"))]
     pub version: Option<String>,
+    /// Present if the history has thinned out the version of that time: the earlier time at which
+    /// `version` was replaced, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "u64"))]
+    pub replaced_ms: Option<u64>,
+    /// For `resolve`, the hashes of the versions to delete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Vec<String>"))]
+    pub hashes: Option<Vec<String>>,
 }
 
 /// The change that returns a file to an earlier time.
@@ -72,4 +81,6 @@ pub enum RewindAction {
     Restore,
     /// The file was created since.
     Delete,
+    /// The file has gained concurrent versions since.
+    Resolve,
 }

@@ -46,6 +46,10 @@ pub struct DeletedPage<K = DeletedKey> {
     /// The key after which the next page begins. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<Bytes<'static>>,
+    /// Keys of the namespace that were deleted until this time may be missing, because the history
+    /// had no room for them. In milliseconds since 1970. Otherwise absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_until_ms: Option<u64>,
     /// Replicas that did not answer or could not be asked. They may have more.
     pub silent: Vec<NamedMember>,
 }

@@ -6,10 +6,12 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER;
 use meshwork_node::internals::files::FileRewind;
 use meshwork_sync::{InvalidKey, Key};
 use serde::Deserialize;
 
+use super::conditions::hash;
 use super::versions::version_id;
 use super::{Door, DoorFailure, Json, JsonResult, Parameters, Parsed, Path};
 use crate::answers::bytes::Bytes;
@@ -72,6 +74,7 @@ pub(super) struct RewindBody {
 }
 
 const STATE_UNKNOWN: &str = "the history does not show its state at that time";
+const HAS_PATTERNS: &str = "its earlier patterns might send ignored files to all machines: to accept this, rewind this file by its name";
 const MOVED_IN: &str = "it was moved here: rewind the whole folder to return it to its old name";
 
 /// The last parts of the paths of changes.
@@ -143,17 +146,30 @@ pub(super) async fn rewind(
     let plan = plan.await?;
 
     let (mut files, mut kept) = (Vec::new(), Vec::new());
-    for (key, change) in plan.files {
+    for (key, finding) in plan.files {
         let rewound = |action, version: Option<u64>| RewoundFile {
             key: bytes_of(&key),
             action,
             version: version.map(|id| format!("{id:016x}")),
+            replaced_ms: finding.replaced_ms,
+            hashes: None,
         };
-        match change {
+        match finding.change {
             FileRewind::Stays => {}
             FileRewind::Replace(id) => files.push(rewound(RewindAction::Replace, Some(id))),
             FileRewind::Restore(id) => files.push(rewound(RewindAction::Restore, Some(id))),
             FileRewind::Delete => files.push(rewound(RewindAction::Delete, None)),
+            FileRewind::Resolve => files.push(RewoundFile {
+                hashes: Some(
+                    finding
+                        .contents
+                        .iter()
+                        .map(|it| HEXLOWER.encode(it))
+                        .collect(),
+                ),
+                ..rewound(RewindAction::Resolve, None)
+            }),
+            FileRewind::Patterns => kept.push(unrewound(&key, HAS_PATTERNS)),
             FileRewind::Unknown => kept.push(unrewound(&key, STATE_UNKNOWN)),
             FileRewind::MovedIn => kept.push(unrewound(&key, MOVED_IN)),
         }
@@ -175,11 +191,17 @@ pub(super) async fn apply_rewind(
     let mut changes = RewindChanges::default();
     for file in body.files {
         let key = key_of(&file.key)?;
-        if file.action == RewindAction::Delete {
-            changes.deletions.push(key);
-        } else {
-            let id = version_id(&file.version.unwrap_or_default())?;
-            changes.restores.push((key, id));
+        match file.action {
+            RewindAction::Delete => changes.deletions.push(key),
+            RewindAction::Resolve => {
+                let roots: Option<_> = file.hashes.iter().flatten().map(|it| hash(it)).collect();
+                let wrong = || DoorFailure::bad("bad_version", "a hash has 64 hexadecimal digits");
+                changes.resolutions.push((key, roots.ok_or_else(wrong)?));
+            }
+            RewindAction::Replace | RewindAction::Restore => {
+                let id = version_id(&file.version.unwrap_or_default())?;
+                changes.restores.push((key, id));
+            }
         }
     }
 

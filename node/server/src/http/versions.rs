@@ -154,6 +154,7 @@ pub(super) async fn deleted(
     Ok(Json(DeletedPage {
         deleted: deleted.collect(),
         next: page.after.as_deref().map(|name| whole(name)),
+        lost_until_ms: page.lost_until_ms,
         silent: silent(&door.mesh, &page.silent).await,
     }))
 }

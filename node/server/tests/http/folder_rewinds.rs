@@ -69,6 +69,41 @@ impl SmallHistory {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_listing_of_deleted_keys_reports_those_that_the_history_has_dropped() {
+    let node = SmallHistory::open().await;
+    let lost = async || node.home.read("/v1/deleted?prefix=notes/").await["lost_until_ms"].is_u64();
+
+    for number in 0..20 {
+        assert!(number > 2 || !lost().await);
+        let path = format!("/v1/keys/notes/{number}");
+        node.home.send("PUT", &path, &[b'n'; 100_000]).await.good();
+        node.home.delete(&path).await;
+    }
+    until("the listing seems complete", lost).await;
+    node.home.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plan_names_a_version_that_stands_for_a_thinned_one() {
+    let node = SmallHistory::open().await;
+    node.write(1, b"first").await;
+    let mut times = Vec::new();
+    for number in 0..30 {
+        times.push(node.write(1, &[number]).await);
+    }
+
+    // A new minute keeps one further version, so only one of two neighbours has to be thinned out.
+    until("each version seems to be exact", async || {
+        let plans = [node.plan(1, times[5]).await, node.plan(1, times[6]).await];
+        plans
+            .iter()
+            .any(|it| it["files"][0]["replaced_ms"].is_u64())
+    })
+    .await;
+    node.home.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_full_history_deletes_no_file_and_restores_each_promised_version() {
     let node = SmallHistory::open().await;
     let good = [b'g'; 10_000];
