@@ -112,6 +112,17 @@ impl Recipients {
     }
 }
 
+/// Creates a pair of keys that exists only in memory, for a temporary file.
+#[expect(deprecated, reason = "the file does not outlast the process")]
+pub(crate) fn ephemeral_keys() -> (Recipients, Identities) {
+    let secret = age::x25519::Identity::generate();
+    let recipients = Recipients {
+        encrypt_to: vec![secret.to_public().to_string()],
+        allows_plain: false,
+    };
+    (recipients, Identities(vec![Arc::new(secret)]))
+}
+
 /// Encrypts a stream, if there are recipients.
 pub fn encrypting<W: Write>(
     recipients: &Recipients,

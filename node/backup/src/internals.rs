@@ -2,6 +2,7 @@
 
 pub use crate::age_file::{BackupWriter, decrypting, encrypting};
 pub use crate::archive::BucketVariables;
+pub use crate::archive::plan::parse_retention;
 pub use crate::parallel::map_all;
 pub use crate::restore::splices::{SPLICES_MAX, Splice, splices};
 pub use crate::restore::tally::restore_each;

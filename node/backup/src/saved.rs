@@ -77,9 +77,9 @@ pub(crate) trait SavedBackup: Send + Sync {
     /// Shows a node its saved position, before it gets writes that it may have lost by a rollback.
     fn testify(&self, node: &BackupNode) -> Result<(), BackupError>;
 
-    /// Whether the contents were checked when the backup was opened.
-    fn has_verified_contents(&self) -> bool {
-        false
+    /// Returns the contents that the backup has, if they were checked when it was opened.
+    fn verified_contents(&self) -> Option<BTreeSet<SavedContent>> {
+        None
     }
 
     /// Visits the entries, and fails at damage. Except in [`RestoreMode::Merge`], each selected key

@@ -278,3 +278,26 @@ fn a_disk_needs_neither_flushes_of_folders_nor_exclusive_names() {
     }
     ok(&site, "restore three");
 }
+
+#[test]
+fn a_file_that_has_lost_its_content_in_the_archive_hides_no_present_one() {
+    let sites = [Site::founded("saved"), Site::founded("other")];
+    for (byte, site) in [(1, &sites[1]), (0, &sites[0])] {
+        fs::write(site.path("film"), vec![byte; 300_000]).unwrap();
+        site.ok(&["files", "put", "films/", &site.path("film")]);
+    }
+    let [saved, other] = sites;
+    let archive = saved.path("archive");
+    saved.refuses(
+        &["backup", "--to", &archive, "--keep", "6m"],
+        2,
+        "minutes or months",
+    );
+    saved.ok(&["backup", "--to", &archive]);
+    fs::remove_dir_all(format!("{archive}/contents")).unwrap();
+
+    let restore = ["restore", "--from", &archive, "films/", "--yes"];
+    other.refuses(&restore, 9, "the content of films/film");
+    other.ok(&["files", "get", "films/film", "-o", &other.path("copy")]);
+    assert!(fs::read(other.path("copy")).unwrap() == vec![1; 300_000]);
+}

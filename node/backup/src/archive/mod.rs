@@ -21,7 +21,7 @@ mod join;
 mod list;
 mod lock;
 mod objects;
-mod plan;
+pub(crate) mod plan;
 mod prune;
 mod read;
 mod records;

@@ -78,9 +78,8 @@ impl ArchivePlan {
             ));
         }
         let keep = settings.backup_keep.as_deref();
-        let keep = keep.map(humantime::parse_duration).transpose();
-        let keep =
-            keep.map_err(|_error| wrong("`backup_keep` is not a time; write it like 30d"))?;
+        let keep = keep.map(parse_retention).transpose();
+        let keep = keep.map_err(|why| wrong(&format!("`backup_keep` {why}")))?;
 
         let recipients = if settings.backup_plain && settings.backup_encrypt_to.is_empty() {
             Recipients::plain()
@@ -232,4 +231,16 @@ impl fmt::Debug for ArchivePlan {
             .field(&self.archive.name)
             .finish()
     }
+}
+
+/// Parses the time for which an archive keeps its states. The error continues the name of the option.
+pub fn parse_retention(text: &str) -> Result<Duration, &'static str> {
+    // Other backup programs mean months, and a retention of minutes would delete nearly all states.
+    let number = text.trim().strip_suffix('m');
+    if number.is_some_and(|it| it.trim().parse::<u64>().is_ok()) {
+        return Err(
+            "has the unit m, which may mean minutes or months; write it like 6min or 6months",
+        );
+    }
+    humantime::parse_duration(text).or(Err("is not a time; write it like 30d"))
 }

@@ -1,8 +1,10 @@
 //! Reads a backup file.
 
+use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read, Seek, Write};
+use std::rc::Rc;
 
 use data_encoding::{BASE64, HEXLOWER};
 
@@ -16,7 +18,7 @@ use serde_json::{StreamDeserializer, Value as Json};
 use super::checksum::LineChecksum;
 use super::text::{first_line, has_endless_line, text_of};
 use super::write::{FORMAT, VERSION};
-use crate::age_file::{Identities, decrypting};
+use crate::age_file::{BackupWriter, Identities, decrypting, encrypting, ephemeral_keys};
 use crate::error::{BackupError, FailureKind, unreadable};
 use crate::saved::{
     RestoreMode, SavedBackup, SavedContent, SavedEntry, SavedHead, SourceOptions, VisitContent,
@@ -25,10 +27,13 @@ use crate::selection::Selection;
 use crate::source::{call, key_of, line_of, object_of};
 use crate::transport::BackupNode;
 
-/// A verified backup, which can be read several times. A pipe is copied to a temporary file first.
+/// A verified backup, which can be read several times. A pipe is copied to a temporary file first,
+/// which is encrypted, because the pipe may come from a program that decrypts.
 pub(crate) struct SavedFile {
     name: String,
     file: File,
+    /// The key of the temporary file.
+    spool_key: Option<Identities>,
     identities: Identities,
     /// Whether the file may end anywhere.
     is_partial: bool,
@@ -55,19 +60,18 @@ struct ContentLines<'a, 'f> {
 }
 
 /// Copies a stream to a file while it is read, and keeps the first failure of that file.
-struct SpoolingReader(
-    Box<dyn Read>,
-    File,
-    std::rc::Rc<std::cell::OnceCell<io::Error>>,
-);
+struct SpoolingReader {
+    from: Box<dyn Read>,
+    spool: Rc<RefCell<BackupWriter<File>>>,
+    failure: Rc<OnceCell<io::Error>>,
+}
 
 impl Read for SpoolingReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let copied = self
-            .0
-            .read(into)
-            .and_then(|bytes| self.1.write_all(into.split_at(bytes).0).map(|()| bytes));
-        copied.map_err(|error| self.2.get_or_init(|| error).kind().into())
+        let mut spool = self.spool.borrow_mut();
+        let read = self.from.read(into);
+        let copied = read.and_then(|bytes| spool.write_all(into.split_at(bytes).0).map(|()| bytes));
+        copied.map_err(|error| self.failure.get_or_init(|| error).kind().into())
     }
 }
 
@@ -114,7 +118,7 @@ impl SavedFile {
             return Self::of_stream(name, Box::new(file), options);
         }
         check_shape(name, file.try_clone()?, options)?;
-        Self::open(name, file, options)
+        Self::open(name, file, None, options)
     }
 
     pub(crate) fn of_stream(
@@ -122,28 +126,41 @@ impl SavedFile {
         from: Box<dyn Read>,
         options: &SourceOptions,
     ) -> Result<Self, BackupError> {
-        let (file, failure) = (
-            tempfile::tempfile().map_err(unreadable(name))?,
-            std::rc::Rc::default(),
-        );
-        check_shape(
-            name,
-            SpoolingReader(from, file.try_clone()?, std::rc::Rc::clone(&failure)),
-            options,
-        )?;
-        match failure.get() {
-            Some(error) => Err(BackupError::failed(error)
-                .hint("a stream needs room in the temporary folder (TMPDIR)")),
-            None => Self::open(name, file, options),
+        let no_room = |error: &io::Error| {
+            BackupError::failed(error).hint("a stream needs room in the temporary folder (TMPDIR)")
+        };
+        let (recipients, spool_key) = ephemeral_keys();
+        let file = tempfile::tempfile().map_err(unreadable(name))?;
+        let spool = Rc::new(RefCell::new(encrypting(&recipients, file)?));
+        let failure = Rc::default();
+
+        let reader = SpoolingReader {
+            from,
+            spool: Rc::clone(&spool),
+            failure: Rc::clone(&failure),
+        };
+        check_shape(name, reader, options)?;
+        if let Some(error) = failure.get() {
+            return Err(no_room(error));
         }
+
+        let spool = Rc::into_inner(spool).expect("the check has dropped its reader");
+        let file = spool.into_inner().finish().map_err(|it| no_room(&it))?;
+        Self::open(name, file, Some(spool_key), options)
     }
 
     /// Reads the whole file. Fails if it is incomplete or damaged.
-    fn open(name: &str, file: File, options: &SourceOptions) -> Result<Self, BackupError> {
+    fn open(
+        name: &str,
+        file: File,
+        spool_key: Option<Identities>,
+        options: &SourceOptions,
+    ) -> Result<Self, BackupError> {
         let mut file = Self {
             name: name.to_owned(),
             identities: options.identities.clone(),
             file,
+            spool_key,
             position: Vec::new(),
             is_partial: options.partial,
             is_intact: false,
@@ -217,7 +234,12 @@ impl SavedFile {
     fn lines(&self) -> Result<SavedLines<'_>, BackupError> {
         let mut file = self.file.try_clone()?;
         file.rewind()?;
-        let text = text_of(decrypting(&self.identities, &self.name, file)?);
+        let stored = match &self.spool_key {
+            Some(key) => decrypting(key, &self.name, file)?,
+            None => Box::new(file),
+        };
+
+        let text = text_of(decrypting(&self.identities, &self.name, stored)?);
         let text = text.map_err(|error| unreadable(&self.name)(error))?;
         let mut from = serde_json::Deserializer::from_reader(BufReader::new(text)).into_iter();
         let first: Json = from.next().and_then(Result::ok).unwrap_or_default();
@@ -311,8 +333,12 @@ impl SavedBackup for SavedFile {
         }
     }
 
-    fn has_verified_contents(&self) -> bool {
-        self.is_intact
+    fn verified_contents(&self) -> Option<BTreeSet<SavedContent>> {
+        let whole = self
+            .contents
+            .iter()
+            .filter(|(content, bytes)| content.bytes == **bytes);
+        self.is_intact.then(|| whole.map(|it| *it.0).collect())
     }
 
     fn entries(

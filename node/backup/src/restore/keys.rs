@@ -44,6 +44,8 @@ pub(super) struct KeyRestore<'a> {
     files: Vec<(BTreeSet<SavedContent>, SavedKey)>,
     /// The contents of the merged files, each with one of its files.
     pub(super) contents: BTreeMap<SavedContent, Key>,
+    /// The contents that neither the backup nor the mesh has.
+    pub(super) absent: BTreeSet<SavedContent>,
 }
 
 /// A key that may have to be written anew.
@@ -93,6 +95,7 @@ impl<'a> KeyRestore<'a> {
             bytes: 0,
             files: Vec::new(),
             contents: BTreeMap::new(),
+            absent: BTreeSet::new(),
         }
     }
 
@@ -101,12 +104,36 @@ impl<'a> KeyRestore<'a> {
         if ["meshwork.fleet", MESH_LINKS].contains(&state.key.namespace()) && !self.is_same_mesh {
             return Ok(());
         }
+        if !self.absent.is_empty() && self.keeps_present_file(&state)? {
+            return Ok(());
+        }
         if state.object.len() > STATE_BYTES_MAX {
             return self.merge_in_parts(&state);
         }
         self.bytes += size_of::<Item>() + state.key.name().len() + state.object.len();
         self.states.push(state);
         self.flush_if_full()
+    }
+
+    /// Whether a saved file lacks its content, and would hide the present value. The report then names it.
+    fn keeps_present_file(&mut self, state: &Item) -> Result<bool, BackupError> {
+        let Some(content) = contents_of(state)
+            .into_iter()
+            .find(|it| self.absent.contains(it))
+        else {
+            return Ok(false);
+        };
+
+        // The merge of a key that the mesh refuses reports the refusal.
+        let present = read_state(self.node, &state.key);
+        let is_kept = match present {
+            Err(error) if error.kind == FailureKind::Refused => false,
+            present => present?.0.shows_value(),
+        };
+        if is_kept {
+            self.contents.insert(content, state.key.clone());
+        }
+        Ok(is_kept)
     }
 
     /// Adds the selected entries of a bundle. A merge keeps their dots, so that later deletions stay.
@@ -315,15 +342,15 @@ impl<'a> KeyRestore<'a> {
     }
 }
 
-impl SavedKey {
-    /// Returns the present state of the key, and whether a quorum of its replicas is reachable.
-    fn read(&self, node: &BackupNode) -> Result<(Object, bool), BackupError> {
-        let read: Result<(Item, bool), ImportError> =
-            call(node, BackupRequest::ReadState(self.key.clone()))?;
-        let (state, has_quorum) = read?;
-        Ok((object_of(&state)?, has_quorum))
-    }
+/// Returns the present state of a key, and whether a quorum of its replicas is reachable.
+fn read_state(node: &BackupNode, key: &Key) -> Result<(Object, bool), BackupError> {
+    let read: Result<(Item, bool), ImportError> =
+        call(node, BackupRequest::ReadState(key.clone()))?;
+    let (state, has_quorum) = read?;
+    Ok((object_of(&state)?, has_quorum))
+}
 
+impl SavedKey {
     /// Lists the key if it has a value now, and not the saved one. Returns whether it has.
     fn note_loss(
         &self,
@@ -331,7 +358,7 @@ impl SavedKey {
         losses: &Locked<&mut RestoreLosses>,
     ) -> Result<bool, BackupError> {
         let Self { key, line, .. } = self;
-        let (present, _) = self.read(node).inspect_err(|error| {
+        let (present, _) = read_state(node, key).inspect_err(|error| {
             // A key that the mesh refuses cannot be replaced either.
             if error.kind != FailureKind::Refused {
                 losses.lock().unknown.insert(key.to_string());
@@ -348,7 +375,7 @@ impl SavedKey {
     /// Returns whether the key counts as restored.
     fn restore(&self, node: &BackupNode, mode: RestoreMode) -> Result<bool, BackupError> {
         let Self { key, line, kind } = self;
-        let (present, has_quorum) = self.read(node)?;
+        let (present, has_quorum) = read_state(node, key)?;
         let level = if has_quorum {
             Level::Quorum
         } else {

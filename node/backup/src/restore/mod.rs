@@ -174,13 +174,20 @@ impl BackupSource {
         self.strong()?;
         let (total, contents) = verify(backup, only, mode, observer)?;
         let mut content_bytes = 0;
+        let mut absent = BTreeSet::new();
         if mode != RestoreMode::DryRun {
-            if !backup.has_verified_contents() {
-                content_bytes = verify_contents(node, backup, &contents, observer)?;
-            }
+            let held;
+            (content_bytes, held) = match backup.verified_contents() {
+                Some(held) => (0, held),
+                None => verify_contents(node, backup, &contents, observer)?,
+            };
+            let unsaved = contents.difference(&held).copied();
+            absent = missing_contents(node, BackupRequest::MissingContents, unsaved)?;
             backup.testify(node)?;
         }
+
         let mut restoring = Restoring::begin(node, observer, backup, only, mode)?;
+        restoring.keys.absent = absent;
         restoring.ordinary_keys(&Progress::of_keys(observer, Some(total)))?;
         let mut report = restoring.finish()?;
         report.content_bytes += content_bytes;
@@ -264,13 +271,13 @@ fn missing_contents(
 }
 
 /// Reads each content once. The node checks and keeps those that the mesh lacks, and collects them
-/// again if no file follows. Returns their size.
+/// again if no file follows. Returns their size, and all contents that the backup has.
 fn verify_contents(
     node: &BackupNode,
     backup: &dyn SavedBackup,
     all: &BTreeSet<SavedContent>,
     observer: &dyn BackupObserver,
-) -> Result<u64, BackupError> {
+) -> Result<(u64, BTreeSet<SavedContent>), BackupError> {
     // The content of an erased file must not reach the disk.
     let is_open = !all.is_empty()
         && !crate::source::records(node)?.has_erasures()
@@ -284,7 +291,9 @@ fn verify_contents(
         Progress::of_bytes(observer, all.iter().map(|it| it.bytes).sum()),
         Locked::new(0),
     );
+    let held = Locked::new(BTreeSet::new());
     backup.contents(all, &|content, from| {
+        held.lock().insert(content);
         if missing.contains(&content) {
             *stored.lock() += content.bytes;
             return node
@@ -302,7 +311,7 @@ fn verify_contents(
         )
         .hint("nothing was changed. Use another backup, or restore only other keys"))
     })?;
-    Ok(*stored.lock())
+    Ok((*stored.lock(), std::mem::take(&mut *held.lock())))
 }
 
 fn hash_of(from: impl Read) -> io::Result<blake3::Hash> {

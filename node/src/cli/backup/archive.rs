@@ -17,7 +17,7 @@ use crate::cli::confirm::{self, PlannedLoss};
 use crate::cli::exit::{Exit, Failure, INTERRUPTED};
 use crate::cli::logging::{self, LogForm};
 use crate::cli::signals::Signals;
-use crate::cli::{key, output, span, status};
+use crate::cli::{key, output, status};
 
 #[derive(Debug, Args)]
 pub(crate) struct ArchiveArgs {
@@ -28,7 +28,7 @@ pub(crate) struct ArchiveArgs {
     #[arg(long, requires = "to", conflicts_with_all = ["file", "json"])]
     follow: bool,
     /// Set how far a restore from the archive can go back; a new archive keeps 30d
-    #[arg(long, requires = "to", conflicts_with = "file", value_parser = span::parse, value_name = "TIME", allow_hyphen_values = true)]
+    #[arg(long, requires = "to", conflicts_with = "file", value_parser = retention, value_name = "TIME", allow_hyphen_values = true)]
     keep: Option<Duration>,
     /// Do not ask before a shorter --keep deletes snapshots
     #[arg(long, requires = "keep")]
@@ -136,6 +136,10 @@ fn tell(folder: &Path, report: &ArchiveRun, args: &ArchiveArgs) -> Result<(), Fa
     crate::cli::mesh_key::warn_if_missing(&door);
     tell_lacks("missing", &report.lacks);
     Ok(())
+}
+
+fn retention(text: &str) -> Result<Duration, String> {
+    meshwork_backup::internals::parse_retention(text).map_err(|why| format!("this {why}"))
 }
 
 /// Applies a `--keep` that is shorter than the retention of the archive.
