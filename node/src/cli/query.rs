@@ -213,14 +213,19 @@ fn show(answer: &QueryAnswer<ExactRow>) -> Result<(), Failure> {
     Ok(())
 }
 
-fn note_age(&ViewAge { missing, stale, .. }: &ViewAge) {
-    if missing > 0 {
+fn note_age(age: &ViewAge) {
+    if let missing @ 1.. = age.missing {
         output::note(format_args!(
             "# some keys may be missing: {missing} of 4096 partitions are not on the node yet"
         ));
     }
-    if stale {
+    if age.stale {
         output::note("# the rows may be outdated: too few replicas can be reached");
+    }
+    if age.skipped {
+        output::note(
+            "# values above 1 MiB or 1,000 levels count as null: `WHERE value IS NULL` finds them",
+        );
     }
 }
 

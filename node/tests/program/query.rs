@@ -135,3 +135,21 @@ fn a_result_that_is_cut_off_is_incomplete_in_each_format() {
         site.refuses(&query, 9, "ends after 10000 rows");
     }
 }
+
+#[test]
+fn an_answer_says_that_a_value_did_not_fit_into_its_row() {
+    let site = site_with_view();
+    let too_deep = "[".repeat(1_001) + &"]".repeat(1_001);
+    let skipped = |namespace: &str| {
+        let count = format!("SELECT count(value) FROM {namespace}");
+        site.json(&["query", namespace, &count, "--json"])["skipped"] == true
+    };
+
+    // The second namespace has no view, so its keys are scanned.
+    for namespace in ["notes", "drafts"] {
+        site.ok(&["put", &format!("{namespace}/flat"), "[]"]);
+        assert!(!skipped(namespace));
+        site.ok(&["put", &format!("{namespace}/deep"), &too_deep]);
+        assert!(skipped(namespace));
+    }
+}

@@ -25,6 +25,10 @@ pub struct ViewAge {
     /// are later changes. Otherwise absent.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub stale: bool,
+    /// True if a key has a value that is too long or too deep for a row. The query has seen null for
+    /// this value and its fields; `WHERE value IS NULL` finds the keys. Otherwise absent.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub skipped: bool,
 }
 
 /// The rows of an answer.
@@ -83,7 +87,7 @@ impl RowSet {
 
     /// Whether both answers have the same rows, however current they are.
     pub(super) fn has_rows_of(&self, other: &Self) -> bool {
-        let content = |answer: &Self| (answer.more, answer.columns.len(), answer.rows.len());
+        let content = |it: &Self| (it.more, it.age.skipped, it.columns.len(), it.rows.len());
         content(self) == content(other) && self.columns == other.columns && self.rows == other.rows
     }
 

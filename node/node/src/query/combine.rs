@@ -82,7 +82,8 @@ async fn gather(
         .run(move |tables| tables.of_keys(&partial, &[]))
         .await?;
     (asked.query.sql, asked.query.scope.is_typed) = (split.partial.clone(), false);
-    let (mut cover, mut stale) = (ShareCover::new(), false);
+    let mut cover = ShareCover::new();
+    let mut age = ViewAge::default();
     loop {
         asked.query.timeout = tables.left()?;
         let shares = cover.next_shares(mesh).await?;
@@ -103,7 +104,8 @@ async fn gather(
             let Some(rows) = cover.accept(&given, answer)? else {
                 continue;
             };
-            stale |= rows.age.stale;
+            age.stale |= rows.age.stale;
+            age.skipped |= rows.age.skipped;
             let merge = split.merge.clone();
             merged = tables
                 .run(move |tables| tables.of_parts(&merge, &[merged, rows]))
@@ -122,9 +124,8 @@ async fn gather(
     Ok(RowSet {
         age: ViewAge {
             node: mesh.id().to_string(),
-            cursor: String::new(),
             missing: cover.open.len(),
-            stale,
+            ..age
         },
         ..answer
     })

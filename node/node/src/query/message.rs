@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use meshwork_net::{ContentReceiver, ContentSender};
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::answer::{RowSet, ViewAge};
 use super::cell::Cell;
@@ -55,6 +55,13 @@ pub(super) struct SentState {
     cursor: String,
     missing: usize,
     stale: bool,
+    #[serde(deserialize_with = "false_if_absent")]
+    skipped: bool,
+}
+
+/// The message of protocol 7 ends before this field.
+fn false_if_absent<'de, D: Deserializer<'de>>(rest: D) -> Result<bool, D::Error> {
+    Ok(bool::deserialize(rest).unwrap_or(false))
 }
 
 /// Reads messages from a stream.
@@ -104,6 +111,7 @@ impl SentState {
             cursor: rows.age.cursor.clone(),
             missing: rows.age.missing,
             stale: rows.age.stale,
+            skipped: rows.age.skipped,
         }
     }
 
@@ -115,6 +123,7 @@ impl SentState {
             cursor: self.cursor,
             missing: self.missing,
             stale: self.stale,
+            skipped: self.skipped,
         };
     }
 }
@@ -235,6 +244,9 @@ mod tests {
             rows: rows.rows,
         };
         assert_eq!(sent(&answer), answer);
+        let mut of_protocol_7 = postcard::to_vec(&answer).unwrap();
+        of_protocol_7.pop();
+        assert_eq!(postcard::from_bytes(&of_protocol_7).ok(), Some(answer));
         let place = SqlPlace::of("SELECT x", 7);
         let failed = SentAnswer::Failed(QueryError::Sql {
             message: "no such column: x".into(),

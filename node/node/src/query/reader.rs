@@ -16,7 +16,7 @@ use super::error::{QueryError, SqlPlace};
 use super::json_types::{AnswerColumn, TypedSql};
 use super::own_rows::{OwnRows, RowCopies};
 use super::own_scan::confined;
-use super::restrict::{QueryBrake, QueryGuard, restrict};
+use super::restrict::{QueryBrake, QueryGuard, SQL_BYTES_MAX, restrict};
 use super::schema::{JSON_COLUMNS, ViewTables};
 use super::search::{SEPARATOR, with_searched_texts};
 use super::snippets::{guard_snippets, with_guarded_snippets};
@@ -226,7 +226,23 @@ impl ViewReader {
             None => self.answer(query)?,
         };
         answer.age.cursor = cursor;
+        answer.age.skipped = self.has_skipped_value(&query.scope)?;
         Ok(ReadRows::Rows(answer))
+    }
+
+    /// Whether the client may read a key whose value did not fit into its row.
+    fn has_skipped_value(&self, scope: &QueryScope) -> rusqlite::Result<bool> {
+        let rows = &self.tables.rows;
+        let skipped = format!("SELECT name FROM {rows} WHERE value IS NULL");
+        let mut statement = self.connection.prepare_cached(&skipped)?;
+
+        let mut names = statement.query([])?;
+        while let Some(row) = names.next()? {
+            if scope.covers(row.get_ref(0)?.as_bytes()?) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Answers a query from the rows with these beginnings of their names, unless it needs a copy.
@@ -362,6 +378,22 @@ impl ViewReader {
     }
 
     fn prepared(&self, sql: &str) -> Result<Statement<'_>, ReadFailure> {
+        // SQLite would ignore the rest of the query.
+        if let Some(offset) = sql.find('\0') {
+            let message = "the query has a zero byte: pass such text as a parameter".to_owned();
+            let place = SqlPlace::of(sql, offset);
+            return Err(QueryError::Sql { message, place }.into());
+        }
+
+        if sql.len() > SQL_BYTES_MAX as usize {
+            let message = "the query is longer than 64 KiB: pass a long list as one parameter in JSON, as in `IN (SELECT value FROM json_each(?))`".to_owned();
+            return Err(QueryError::Sql {
+                message,
+                place: None,
+            }
+            .into());
+        }
+
         *self.guard.internal.lock() = None;
         let mut statement = self.connection.prepare(sql)?;
         // At its first use, the full-text index reads its own settings.

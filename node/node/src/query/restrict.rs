@@ -34,10 +34,11 @@ pub(super) struct QueryGuard {
 
 /// The number of steps of SQLite's virtual machine between two looks at the clock.
 const STEPS: i32 = 10_000;
+pub(super) const SQL_BYTES_MAX: i32 = 64 << 10;
 /// The limits of a statement.
 const LIMITS: [(Limit, i32); 7] = [
     (Limit::SQLITE_LIMIT_VDBE_OP, 250_000),
-    (Limit::SQLITE_LIMIT_SQL_LENGTH, 64 << 10),
+    (Limit::SQLITE_LIMIT_SQL_LENGTH, SQL_BYTES_MAX),
     (Limit::SQLITE_LIMIT_COLUMN, 200),
     (Limit::SQLITE_LIMIT_EXPR_DEPTH, 100),
     (Limit::SQLITE_LIMIT_COMPOUND_SELECT, 50),

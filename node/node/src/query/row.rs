@@ -163,8 +163,11 @@ impl<'a> ShownKind<'a> {
         let json = value.get();
         let is_text = json.starts_with('"') && self.has_data();
         let text = is_text.then(|| serde_json::from_str::<String>(json).ok());
-        match text.flatten().filter(|text| is_json(text)) {
-            Some(text) => Cow::Owned(text),
+        let text = text.flatten().unwrap_or_default();
+
+        // Editors on Windows save JSON with a byte-order mark.
+        match Some(text.trim_start_matches('\u{feff}')).filter(|text| is_json(text)) {
+            Some(text) => Cow::Owned(text.to_owned()),
             None => Cow::Borrowed(json),
         }
     }
@@ -244,6 +247,7 @@ mod tests {
         let json = |text: &str| Cell::Json(text.into());
         let document = r#"{"due": 99999999999999999999}"#;
         assert_eq!(register(document), json(document));
+        assert_eq!(register("\u{feff}[1]"), json("[1]"));
         assert_eq!(register("12"), Cell::Integer(12));
         assert_eq!(register("true"), json("true"));
         assert_eq!(register("tea"), json(r#""tea""#));

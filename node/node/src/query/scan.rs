@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::answer::RowSet;
+use super::cell::Cell;
 use super::copies::{ReadCopies, read_copies, rows_of};
 use super::definition::ViewDefinition;
 use super::error::QueryError;
@@ -64,6 +65,8 @@ struct RunningScan<'a> {
     batch: Vec<RowChange>,
     batch_bytes: usize,
     merged: Option<RowSet>,
+    /// Whether a value did not fit into its row.
+    has_skipped: bool,
 }
 
 /// The number of scans at the same time. Further ones wait.
@@ -114,6 +117,7 @@ impl Scanner {
             batch: Vec::new(),
             batch_bytes: 0,
             merged: None,
+            has_skipped: false,
         };
         let mut rows = scan.run(query, &covered).await?;
         // A partition that was handed off during the scan may have lost keys.
@@ -121,6 +125,7 @@ impl Scanner {
             return Err(QueryError::Disconnected);
         }
         rows.age.stale = stale;
+        rows.age.skipped = scan.has_skipped;
         Ok(ScannedShare { rows, covered })
     }
 }
@@ -240,6 +245,7 @@ impl RunningScan<'_> {
         let rows = move |tables: &ScratchTables| Ok(rows_of(&mesh, &copies, tables.definition()));
         for change in self.tables.run(rows).await? {
             let row = change.row.iter();
+            self.has_skipped |= row.clone().any(|it| it.value == Cell::Null);
             let siblings = |row: &ViewRow| row.siblings.as_ref().map_or(0, String::len);
             self.batch_bytes += row.map(|it| it.value.bytes() + siblings(it)).sum::<usize>();
             self.batch.push(change);
