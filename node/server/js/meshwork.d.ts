@@ -424,9 +424,11 @@ export class Stream<T = {}> extends Store<StreamState & T> {
     #private;
 }
 /**
- * A stream of the changes below a prefix.
+ * A stream of the changes below a prefix. It is `stale` while its server reaches too few replicas.
  */
-export class Watch extends Stream<{}> {
+export class Watch extends Stream<{
+    stale?: boolean;
+}> {
     protected constructor();
     /** The place after the latest event, from which a later watch can continue. */
     cursor: string;
@@ -855,8 +857,11 @@ export class Replica extends Store<ReplicaState> {
     signOut({ discard }?: {
         discard?: boolean;
     }): Promise<void>;
-    /** Stores the pending changes, and closes the replica in this tab. */
-    close(): Promise<void>;
+    /**
+     * Stores the pending changes, and closes the replica in this tab. Unless it is offline, it first
+     * delivers its changes for up to 5 s. Resolves with `false` if some remain for the next `open`.
+     */
+    close(): Promise<boolean>;
     #private;
 }
 export type ReplicaOptions = {

@@ -17,7 +17,7 @@ pub(crate) static MODULES: &[PackageFile] = modules!(
     "local-changes" "eviction" "folder-log" "schema" "rules" "refusals" "writes" "engine"
     "live-list" "shape" "collection" "splices" "text-merge" "text-history" "text-field" "text"
     "blobs" "files" "live-file" "sharing"
-    "handles" "custom" "transaction" "replica" "client" "sign-in"
+    "handles" "custom" "transaction" "replica" "client" "ended-sign-in" "sign-in"
 );
 pub(crate) static EXPORTS: &str = include_str!("../js/meshwork.js");
 pub(crate) static WASM: &str = include_str!("../js/src/meshwork-wasm.js");

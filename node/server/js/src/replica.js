@@ -58,6 +58,8 @@ import { Transactions } from './transaction.js';
 
 /** The time that a start waits for a token, before it continues with the last user. */
 const TOKEN_WAIT_MS = 2_000;
+/** The same time as for a closing leaf. */
+const CLOSE_WAIT_MS = 5_000;
 
 /**
  * A durable replica of some prefixes, from `Meshwork.open`. No read or write waits for the network.
@@ -90,7 +92,7 @@ export class Replica extends Store {
     this.#keys = keyCallsOf(this.#engine);
     this.subscribe(({ connection }) => connection === 'closed' && remote.close());
     this.subscribe(state => this.#warn(state));
-    transport.closing.signal.addEventListener('abort', () => this.close());
+    transport.closing.signal.addEventListener('abort', () => this.#end());
   }
 
   /**
@@ -383,9 +385,42 @@ export class Replica extends Store {
     browserApi('localStorage')?.removeItem(this.#lastUser);
   }
 
-  /** Stores the pending changes, and closes the replica in this tab. */
+  /**
+   * Stores the pending changes, and closes the replica in this tab. Unless it is offline, it first
+   * delivers its changes for up to 5 s. Resolves with `false` if some remain for the next `open`.
+   * @returns {Promise<boolean>}
+   */
   async close() {
-    await this.#transactions.thenStep(() => this.#engine.end(closed())).catch(() => {});
+    await this.#transactions.thenStep(() => {}).catch(() => {});
+    await this.#deliver();
+
+    const wasOpen = !this.#engine.ended;
+    await this.#end();
+
+    const unsent = this.current.changes.filter(change => change.state === 'stored').length;
+    // A page shows its unsent changes, but a script ends without a word.
+    if (unsent && wasOpen && !globalThis.document) {
+      console.warn(`Meshwork: the replica closes with ${unsent} unsent changes. Open it again to deliver them.`);
+    }
+    return !unsent;
+  }
+
+  #end() {
+    return this.#transactions.thenStep(() => this.#engine.end(closed())).catch(() => {});
+  }
+
+  /** Waits for a bounded time until no change is on its way. */
+  async #deliver() {
+    const { promise, resolve } = deferred();
+    const timer = setTimeout(resolve, CLOSE_WAIT_MS);
+    const unsubscribe = this.subscribe(({ connection, changes }) => {
+      const canSend = connection === 'connecting' || connection === 'online';
+      if (!canSend || !changes.some(change => change.state === 'stored' && !change.error)) resolve(undefined);
+    });
+
+    await promise;
+    clearTimeout(timer);
+    unsubscribe();
   }
 }
 

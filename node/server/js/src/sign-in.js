@@ -1,6 +1,7 @@
 // Sign-in with OpenID Connect.
 
 import { base64, claimsOf, jsonOr, randomId, toJson } from './data.js';
+import { hasEnded, noteEnded } from './ended-sign-in.js';
 import { MeshworkError } from './errors.js';
 import { exemptFromProxies } from './store.js';
 import { SILENCE_MS } from './transport.js';
@@ -212,7 +213,10 @@ export class SignIn {
     const flow = this.#load('flow');
     if (url.href === globalThis.location?.href) history.replaceState(history.state, '', restoredAddress(url, state === flow?.state ? flow.page : undefined));
     if (state !== flow?.state || (iss && iss !== this.#options.issuer)) {
-      throw new MeshworkError('sign_in', 'The answer does not belong to the sign-in that this page has begun.');
+      // After the Back button, another person may have logged in at the provider's old page.
+      const { email, name, sub } = this.user ?? {};
+      const present = sub ? ` ${email ?? name ?? sub} is still signed in: sign out to change the user.` : '';
+      throw new MeshworkError('sign_in', `The answer does not belong to the sign-in that this page has begun.${present}`);
     }
     this.#save('flow', undefined);
     if (!code) throw new MeshworkError(error ?? 'sign_in', description ?? `The provider refused the sign-in: ${error}.`);
@@ -237,6 +241,12 @@ export class SignIn {
 
   /** Returns whether an earlier sign-in still holds. Without an answer of the provider, it does. */
   async #resume() {
+    const nonce = this.user?.nonce;
+    if (nonce && this.#lasting && await hasEnded(this.#name, nonce)) {
+      this.#save('tokens', undefined);
+      this.#hasSignedOut = true;
+    }
+
     if (Date.now() >= this.#load('tokens')?.expiresAt) await new Promise(resolve => {
       const timer = setTimeout(resolve, START_WAIT_MS);
       this.token().then(resolve, resolve).finally(() => clearTimeout(timer));
@@ -285,7 +295,12 @@ export class SignIn {
     // Other tabs may have tokens in their `sessionStorage`.
     if (held && this.#lasting) this.#tabs?.postMessage({ signedOut: held.user?.sub });
 
-    const token = held?.refreshToken;
+    if (held && this.#lasting) await noteEnded(this.#name, held.user?.nonce);
+    await this.#revoke(held?.refreshToken);
+  }
+
+  /** @param {string | undefined} token A refresh token. */
+  async #revoke(token) {
     if (!token) return;
     try {
       const { revocation_endpoint: address } = await this.#discover();
@@ -314,7 +329,8 @@ export class SignIn {
     if (!held.refreshToken) await this.#discoverAnew();
     const answer = held.refreshToken && await this.#grant({ grant_type: 'refresh_token', refresh_token: held.refreshToken })
       .catch(error => { if (!SIGNED_OUT.has(error.code)) throw error; });
-    if (isOutdated()) return;
+    // The provider may have issued a new refresh token during a sign-out.
+    if (isOutdated()) return this.#hasSignedOut ? this.#revoke(answer?.refresh_token) : undefined;
     if (!answer) return this.#save('tokens', undefined);
     this.#keep(answer, { ...held, renewals: (held.renewals ?? 0) + 1 });
     this.#tabs?.postMessage(this.#load('tokens'));

@@ -160,8 +160,8 @@ export class Stream extends Store {
  */
 
 /**
- * A stream of the changes below a prefix.
- * @extends {Stream<{}>}
+ * A stream of the changes below a prefix. It is `stale` while its server reaches too few replicas.
+ * @extends {Stream<{ stale?: boolean }>}
  */
 export class Watch extends Stream {
   /**
@@ -194,7 +194,11 @@ export class Watch extends Stream {
           for (const one of data.keys?.map((/** @type {Data} */ key) => ({ key })) ?? [data]) notify(listener, { type, ...entryOf(one) });
         } else if (type === 'missed') {
           notify(listener, { type });
+        } else if (type === 'stale') {
+          this.update({ stale: data.stale });
         } else if (type === 'up_to_date' || type === 'watching') {
+          // A new stream begins without the report of its predecessor.
+          if (this.current.stale) this.update({ stale: false });
           if (hasMissed) notify(listener, { type: 'missed' });
           hasMissed = false;
           notify(listener, { type: 'up_to_date', missing: data.missing ?? 0 });

@@ -30,6 +30,24 @@ async function offline(t, prefix) {
   return { link, options, open, files };
 }
 
+test('a script that writes and closes delivers its change, or reports it', LIMIT, async t => {
+  const { link, open } = await offline(t, 'closing/');
+  const warn = t.mock.method(console, 'warn', () => {});
+  const first = await open();
+  await first.put('closing/a', '1');
+  assert.equal(await first.close(), false);
+  assert.match(warn.mock.calls.at(-1).arguments[0], /1 unsent changes/);
+
+  link.isCut = false;
+  const second = await open();
+  second.put('closing/b', '2');
+  assert.equal(await second.close(), true);
+
+  const client = new Meshwork({ url: link.url, token: node.token });
+  t.after(() => client.close());
+  assert.ok(await client.get('closing/a') && await client.get('closing/b'));
+});
+
 test('each stored change of killed processes with one folder takes effect once', LIMIT, async t => {
   const { link, options, open, files } = await offline(t, 'killed/');
   const stored = [0, 0, 0];

@@ -298,8 +298,17 @@ test('the guide leads to two versions in production', { ...IN_BROWSER, skip }, a
   await old.getByRole('listitem').filter({ hasText: 'Roof' }).getByRole('button').click();
   await shows(updated, 'Up to date');
   await showsPhotos(updated, 1);
+  const beforeSignOut = await updated.evaluate(() => ({ ...localStorage }));
   await click(updated, 'Sign out');
   await shows(updated, 'Sign in');
+
+  // A crash of the browser loses the latest changes of `localStorage`.
+  await updated.evaluate(items => {
+    localStorage.clear();
+    Object.assign(localStorage, items);
+  }, beforeSignOut);
+  await updated.reload();
+  await updated.locator('#sign-in').waitFor();
   await shows(other, 'Closed: reload the page');
   assert.ok(await other.getByText('Sign out').isHidden());
 
