@@ -113,7 +113,7 @@ pub mod holders {
 pub mod keys {
     pub use crate::driver::followers::WatchCoverage;
     pub use crate::keys::receipts::{await_second_copy, locate_versions};
-    pub use crate::keys::resume::watch_covering;
+    pub use crate::keys::resume::{is_stale_server, watch_covering};
 }
 
 pub mod linked {

@@ -195,7 +195,7 @@ class Values(Case):
 
         leaf.dismiss(number)
         leaf.sync()
-        member.run("leaves", "revoke", "till-7")
+        member.run("leaves", "revoke", "till-7", "--yes")
         self.assertRaises(ml.DeniedError, until, "the leaf is denied", leaf.sync)
 
 

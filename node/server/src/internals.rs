@@ -2,6 +2,7 @@
 
 pub use crate::client_package::{PackageFile, client_package};
 pub use crate::http::hangs::LOG_WAITS_SINCE;
+pub use crate::http::server::close_port;
 pub use crate::sign_in::TrialIssuer;
 pub use meshwork_synced::{FolderTrash, TrashedFile};
 

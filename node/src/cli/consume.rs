@@ -68,6 +68,8 @@ struct RunningConsumer<'a> {
     has_start: bool,
     /// Whether the node has reported entries that expired unread.
     has_gap: bool,
+    /// Whether the last batch came from a node that reaches too few replicas.
+    is_stale: bool,
 }
 
 /// Lets a signal end the command only between two batches, so that the next run repeats no entry.
@@ -100,6 +102,7 @@ pub(super) fn run(folder: &Path, args: &ConsumeArgs) -> Result<(), Failure> {
         outage: None,
         has_start: false,
         has_gap: false,
+        is_stale: false,
     };
 
     if !args.follow {
@@ -201,7 +204,8 @@ impl RunningConsumer<'_> {
         // One read answers all changes so far, so the channel keeps a single signal.
         let (signal, signals) = sync_channel(1);
         thread::spawn(move || {
-            let is_news = |frame: &Frame| matches!(frame.event.as_str(), "changed" | "missed");
+            let is_news =
+                |frame: &Frame| matches!(frame.event.as_str(), "changed" | "missed" | "stale");
             for _ in changes.filter(is_news) {
                 signal.try_send(()).unwrap_or_default();
             }
@@ -247,6 +251,13 @@ impl RunningConsumer<'_> {
                 batch.missing
             ));
         }
+
+        if batch.stale && !self.is_stale {
+            output::note(
+                "# entries of other nodes follow later: too few replicas can be reached, or the disk of the node is full",
+            );
+        }
+        self.is_stale = batch.stale;
 
         if let Some(at_ms) = batch.expired_since_ms {
             self.has_gap = true;

@@ -83,7 +83,25 @@ pub(crate) fn run(folder: &Path, args: &EraseArgs) -> Result<(), Failure> {
             report.remains.join("\n  ")
         ))?;
     }
+    if !args.list {
+        note_keys_below(&door, &report.erased);
+    }
     check(&report)
+}
+
+/// Names the keys that stay because a path lacks its last slash.
+fn note_keys_below(door: &NodeClient, erased: &[String]) {
+    let single = erased.iter().filter(|it| !it.ends_with('/'));
+    for key in single.take(confirm::ITEMS_SHOWN) {
+        let below = format!("{key}/");
+        let count = KeyCount::below(door, &below);
+        if count.has_any() {
+            let below = output::one_line(&below);
+            output::note(format_args!(
+                "# {below} still has {count}: to erase them, add this slash"
+            ));
+        }
+    }
 }
 
 /// A path without keys loses something too: its history, and the edits of offline machines.

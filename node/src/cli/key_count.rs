@@ -26,6 +26,10 @@ impl KeyCount {
         }
     }
 
+    pub(super) const fn has_any(&self) -> bool {
+        self.listed > 0
+    }
+
     /// Whether the prefix is known to have no keys.
     pub(super) const fn is_zero(&self) -> bool {
         self.is_exact && self.listed == 0

@@ -12,6 +12,7 @@ use serde_json::json;
 
 use super::api_path::ApiPath;
 use super::client::NodeClient;
+use super::confirm::{PlannedLoss, accept_loss};
 use super::exit::{Exit, Failure};
 use super::tickets::{find_ticket, only_one};
 use super::token::keys;
@@ -101,6 +102,9 @@ Examples:
 struct ReplaceLeafArgs {
     /// The name of the leaf
     name: String,
+    /// Revoke the leaf without asking for confirmation
+    #[arg(long)]
+    yes: bool,
 }
 
 fn label(text: &str) -> Result<(String, Option<String>), &'static str> {
@@ -125,6 +129,9 @@ struct RevokeLeafArgs {
     /// Revoke this ticket together with all of its leaves
     #[arg(long, group = "which")]
     ticket: Option<String>,
+    /// Revoke without asking for confirmation
+    #[arg(long)]
+    yes: bool,
 }
 
 #[derive(Debug, Args)]
@@ -165,18 +172,8 @@ pub(crate) fn run(folder: &Path, args: &LeavesArgs) -> Result<(), Failure> {
         None => return list(&node, &args.list),
         Some(LeavesCommand::List(args)) => return list(&node, args),
         Some(LeavesCommand::Set(args)) => return set(&node, args),
-        Some(LeavesCommand::Replace(args)) => return replace(&node, &args.name),
-        Some(LeavesCommand::Revoke(RevokeLeafArgs {
-            ticket: Some(ticket),
-            ..
-        })) => (
-            "invites/revoke",
-            json!({"ticket": find_ticket(&node, ticket)?, "leaves": true}),
-        ),
-        Some(LeavesCommand::Revoke(RevokeLeafArgs { leaf, .. })) => (
-            "leaves/revoke",
-            json!({"leaf": find_leaf(&node, leaf.as_deref().unwrap_or_default())?}),
-        ),
+        Some(LeavesCommand::Replace(args)) => return replace(&node, args),
+        Some(LeavesCommand::Revoke(args)) => return revoke(&node, args),
         Some(LeavesCommand::Limit(limits)) => {
             let mut body = json!({
                 "append": Some(&limits.append).filter(|it| !it.is_empty()),
@@ -208,7 +205,63 @@ fn set(node: &NodeClient, args: &LabelLeafArgs) -> Result<(), Failure> {
     output::line(output::one_line(&shown(&labels)))
 }
 
-fn replace(node: &NodeClient, name: &str) -> Result<(), Failure> {
+fn revoke(node: &NodeClient, args: &RevokeLeafArgs) -> Result<(), Failure> {
+    let (path, body) = if let Some(ticket) = &args.ticket {
+        let ticket = find_ticket(node, ticket)?;
+        accept_loss(args.yes.into(), || {
+            planned_revocation(node, "", |it| it.ticket == ticket)
+        })?;
+        ("invites/revoke", json!({"ticket": ticket, "leaves": true}))
+    } else {
+        let leaf = find_leaf(node, args.leaf.as_deref().unwrap_or_default())?;
+        accept_loss(args.yes.into(), || {
+            planned_revocation(node, &leaf, |_| true)
+        })?;
+        ("leaves/revoke", json!({"leaf": leaf}))
+    };
+    node.post(path, &body).map(|Done {}| ())
+}
+
+/// Lists the leaves that may have data which they could never deliver. Their ids begin with `begin`.
+fn planned_revocation(
+    node: &NodeClient,
+    begin: &str,
+    is_meant: impl Fn(&LeafInfo) -> bool,
+) -> Result<Option<PlannedLoss>, Failure> {
+    let leaves = read(node, begin)?;
+    let meant = leaves.iter().filter(|it| !it.revoked && is_meant(it));
+    let items = Vec::from_iter(meant.filter_map(waiting_data));
+
+    Ok((!items.is_empty()).then(|| PlannedLoss {
+        effect: "revoke these leaves for good, so that their waiting data never arrives".into(),
+        items,
+    }))
+}
+
+/// Describes the data that waits on a leaf, unless it is known to have none.
+fn waiting_data(leaf: &LeafInfo) -> Option<String> {
+    let LeafInfo {
+        id,
+        name,
+        waiting,
+        readings_waiting,
+        ..
+    } = leaf;
+    let counts = format!("{id} {name}: {waiting} changes and {readings_waiting} readings");
+
+    if leaf.member.is_none() {
+        Some(format!("{counts} at its last contact, and all since then"))
+    } else {
+        (*waiting > 0 || *readings_waiting > 0).then_some(counts)
+    }
+}
+
+fn replace(node: &NodeClient, args: &ReplaceLeafArgs) -> Result<(), Failure> {
+    let name = &args.name;
+    accept_loss(args.yes.into(), || {
+        planned_revocation(node, "", |it| it.holds_name && it.name == *name)
+    })?;
+
     let LeafReplaced { revoked } = node.post("leaves/replace", &json!({"name": name}))?;
     let before = revoked.map_or_else(
         || "no leaf holds the name".into(),

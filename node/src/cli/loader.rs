@@ -1,7 +1,7 @@
 //! The receiver of the batches of `meshwork log consume`: a program, or else standard output.
 
 use std::ffi::OsString;
-use std::fs::File;
+use std::fs::Metadata;
 use std::io::{self, Write};
 use std::process::Command;
 
@@ -31,13 +31,18 @@ pub(super) fn refuse_pipe() -> Result<(), Failure> {
 
 /// Prints a batch. A file has it on its disk afterwards, because the confirmation is durable.
 pub(super) fn print(lines: &[String]) -> Result<(), Failure> {
-    lines.iter().try_for_each(output::line)?;
+    let mut file = stdout::file()?;
+    let Some(before) = file.metadata().ok().filter(Metadata::is_file) else {
+        return lines.iter().try_for_each(output::line);
+    };
 
-    let is_file = |file: &File| file.metadata().is_ok_and(|it| it.is_file());
-    if let Some(file) = Some(stdout::file()?).filter(is_file) {
-        file.sync_data()?;
+    let text = String::from_iter(lines.iter().flat_map(|line| [line.as_str(), "\n"]));
+    if let Err(error) = file.write_all(text.as_bytes()) {
+        // After a full disk, the next run would continue the cut line, and spoil its first entry.
+        drop(file.set_len(before.len()));
+        return Err(error.into());
     }
-    Ok(())
+    Ok(file.sync_data()?)
 }
 
 /// Passes a batch to a program, which must read all of it and succeed. `started` gets the process id.

@@ -138,6 +138,7 @@ impl EntryPrinter<'_> {
         for frame in &mut changes {
             match frame.event.as_str() {
                 "changed" | "missed" => self.catch_up(Reported::AfterEntries)?,
+                "stale" => super::watch::note_stale(&frame.read()?),
                 "failed" => return Err(frame.failure()),
                 _ => {}
             }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use meshwork::internals::doors::http::{AppsConfig, Http, StartHttp};
 use meshwork::internals::platform::ReloadSignal;
 use meshwork::{Battery, Mesh, NetworkCost, Settings};
+use meshwork_server::internals::close_port;
 use tokio::sync::Notify;
 
 use super::signals::Signals;
@@ -59,19 +60,28 @@ impl AppsServer {
         mesh: &Mesh,
         config: Option<AppsConfig>,
     ) -> Result<(), StartHttp> {
-        if let Some(former) = server {
-            former.http.stop().await;
+        let former = server.take();
+        if let Some(former) = &former {
+            close_port(&former.http).await;
         }
 
-        match config.map(|it| Self::start(mesh, it)).transpose() {
-            Ok(started) => *server = started,
-            Err(error) => {
-                let restarted = server.take().map(|it| Self::start(mesh, it.config));
-                *server = restarted.transpose()?;
-                return Err(error);
+        let start = |config: Option<AppsConfig>| config.map(|it| Self::start(mesh, it)).transpose();
+        let replaced = match start(config) {
+            Ok(started) => {
+                *server = started;
+                Ok(())
             }
+            Err(error) => {
+                *server = start(former.as_ref().map(|it| it.config.clone()))?;
+                Err(error)
+            }
+        };
+
+        // The open requests of the former server end while the new one accepts connections.
+        if let Some(former) = former {
+            former.http.stop().await;
         }
-        Ok(())
+        replaced
     }
 }
 

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use clap::Args;
 use meshwork::internals::doors::answers::keys::{KeyAnswer, KeyValue, ListedKey};
-use meshwork::internals::doors::answers::watch::{ChangedKey, SnapshotBegins, UpToDate};
+use meshwork::internals::doors::answers::watch::{
+    ChangedKey, SnapshotBegins, StaleWatch, UpToDate,
+};
 use meshwork_sync::Key;
 use serde_json::{Map, Value as Json, json};
 
@@ -57,6 +59,7 @@ pub(crate) struct WatchArgs {
 enum Event {
     Changed(Key),
     Missed,
+    Stale(bool),
 }
 
 pub(crate) fn run(folder: &Path, args: &WatchArgs) -> Result<(), Failure> {
@@ -99,6 +102,7 @@ pub(crate) fn run(folder: &Path, args: &WatchArgs) -> Result<(), Failure> {
             match event {
                 Event::Changed(key) if only.covers(&key) && !keys.contains(&key) => keys.push(key),
                 Event::Changed(_) => {}
+                Event::Stale(stale) => tell_stale(&StaleWatch { stale }, args)?,
                 Event::Missed if args.json => output::json(&json!({"missed": true}))?,
                 Event::Missed => output::line("(some changes were left out: read the keys again)")?,
             }
@@ -158,6 +162,7 @@ fn follow(
                     output::line(format_args!("(all existing keys: {why})"))?;
                 }
             },
+            "stale" => tell_stale(&frame.read()?, args)?,
             "up_to_date" => {
                 let UpToDate { cursor, .. } = frame.read()?;
                 output::note(format_args!(
@@ -168,6 +173,22 @@ fn follow(
         }
     }
     Ok(())
+}
+
+fn tell_stale(report: &StaleWatch, args: &WatchArgs) -> Result<(), Failure> {
+    note_stale(report);
+    if args.json {
+        output::json(report)?;
+    }
+    Ok(())
+}
+
+pub(super) fn note_stale(report: &StaleWatch) {
+    output::note(if report.stale {
+        "# this server reaches too few replicas, or its disk is full: the changes at other servers follow later"
+    } else {
+        "# this server receives all changes again"
+    });
 }
 
 /// Reads keys concurrently, and prints them in their order.
@@ -217,6 +238,7 @@ fn line(key: &Key, values: &[KeyValue<'_>]) -> Result<(), Failure> {
 fn event(frame: &Frame) -> Option<Event> {
     match frame.event.as_str() {
         "missed" => Some(Event::Missed),
+        "stale" => Some(Event::Stale(frame.read::<StaleWatch>().ok()?.stale)),
         "changed" => {
             let ChangedKey { key } = frame.read().ok()?;
             key::of_bytes(&key).map(Event::Changed)

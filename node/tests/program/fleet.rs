@@ -196,7 +196,7 @@ fn a_name_outlasts_its_device_and_belongs_to_no_other() {
     let (spare, _folder) = device(named("till-7"), &ticket);
     append(&spare, 0..2);
     assert_eq!(denial(&spare), Denial::NameTaken);
-    does(&site, "leaves replace till-7");
+    does(&site, "leaves replace till-7 --yes");
     eventually("the spare takes over", || spare.sync(PATIENCE).ok());
     assert_eq!(denial(&old), Denial::Revoked);
     assert_eq!(spare.own().counter("receipts").get().unwrap(), 41);
@@ -215,8 +215,18 @@ fn a_name_outlasts_its_device_and_belongs_to_no_other() {
         rows["rows"],
         json!([{"id": spare.id().to_string(), "heard": 1}])
     );
-    does(&site, "leaves revoke till-7");
+    does(&site, "leaves revoke till-7 --yes");
     assert_eq!(denial(&spare), Denial::Revoked);
+
+    // A device that is switched off may have data that waits.
+    let absent = sly.id().to_string();
+    drop(sly);
+    eventually("the leaf is disconnected", || {
+        let sql = "SELECT member FROM leaves WHERE id = ?";
+        let rows = site.json(&["query", "meshwork.fleet", sql, "--param", &absent, "--json"]);
+        rows["rows"][0]["member"].is_null().then_some(())
+    });
+    site.refuses(&["leaves", "revoke", &absent], 2, "waiting data");
 }
 
 #[test]
@@ -453,7 +463,7 @@ fn a_gateway_serves_its_site_without_the_uplink() {
         assert_eq!(logged(&hub, &format!("readings/3/{}/air", till.id())), [7]);
     }
     assert_eq!(does(&hub, "get shop/3/sold"), "2");
-    does(&hub, &format!("leaves revoke {}", one.id()));
+    does(&hub, &format!("leaves revoke {} --yes", one.id()));
     assert_eq!(denial(&one), Denial::Revoked);
 }
 

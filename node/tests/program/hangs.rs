@@ -209,3 +209,73 @@ fn each_stream_of_the_command_line_ends_or_warns_when_its_node_freezes() {
     }
     site.signal("-CONT");
 }
+
+#[test]
+#[ignore = "long"]
+fn a_server_that_is_cut_off_marks_its_watches_and_its_batches() {
+    let one = Site::with(&["init", "--mesh", "home", "--server"]);
+    let mut two = Site::with(&["join", &one.invite(), "--name", "two", "--server"]);
+    eventually("both members run", || (one.alive() == 2).then_some(()));
+    one.ok(&["log", "append", "events/a", "1", "--expires", "5s"]);
+    let consume = [
+        "log",
+        "consume",
+        "events/",
+        "--as",
+        "readers/a",
+        "--",
+        "cat",
+    ];
+    one.ok(&consume);
+
+    let printed = one.path("watch");
+    let mut watch = one.command(&["watch", "events/"]);
+    let mut watch = watch
+        .stderr(File::create(&printed).unwrap())
+        .spawn()
+        .unwrap();
+    let until_printed = |text: &str| {
+        eventually(text, || {
+            fs::read_to_string(&printed)
+                .unwrap()
+                .contains(text)
+                .then_some(())
+        });
+    };
+
+    two.kill();
+    until_printed("too few replicas");
+    let (_, page) = get(&one, "/v1/consumers/readers/a?prefix=events/");
+    assert_eq!(page["stale"], true);
+
+    // Entries of the other server could have come and gone.
+    eventually("the consumer reports a gap", || {
+        (one.run(&consume).status.code() == Some(9)).then_some(())
+    });
+
+    two.up();
+    until_printed("receives all changes again");
+    watch.kill().unwrap();
+    watch.wait().unwrap();
+}
+
+#[test]
+#[ignore = "long"]
+fn a_long_file_that_a_server_has_acknowledged_outlasts_that_server() {
+    let mut one = Site::with(&["init", "--mesh", "home", "--server"]);
+    let two = Site::with(&["join", &one.invite(), "--name", "two", "--server"]);
+    eventually("both members run", || (one.alive() == 2).then_some(()));
+
+    let mut number = 0;
+    eventually("an upload is acknowledged", || {
+        number += 1;
+        fs::write(one.path("film"), vec![number; 300_000]).unwrap();
+        let put = one.run(&["files", "put", "films/", &one.path("film")]);
+        let is_alone = String::from_utf8_lossy(&put.stderr).contains("saved on this node");
+        (put.status.success() && !is_alone).then_some(())
+    });
+
+    one.kill();
+    two.ok(&["files", "get", "films/film", "-o", &two.path("film")]);
+    assert!(fs::read(two.path("film")).unwrap() == vec![number; 300_000]);
+}

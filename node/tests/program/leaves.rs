@@ -410,7 +410,7 @@ fn members_enforce_tickets_rights_quotas_and_lifetimes() {
     );
     site.ok(&["leaves", "limit", &ticket, "--quota", "1MB"]);
     leaf.sync(PATIENCE).unwrap();
-    site.ok(&["leaves", "revoke", &leaf.id().to_string()[..8]]);
+    site.ok(&["leaves", "revoke", &leaf.id().to_string()[..8], "--yes"]);
     assert_eq!(denial(&leaf), Denial::Revoked);
 }
 

@@ -145,6 +145,46 @@ fn only_a_new_consumer_skips_the_past_and_it_confirms_none_of_it() {
 }
 
 #[test]
+fn a_batch_that_does_not_fit_into_its_file_leaves_no_cut_line() {
+    let site = Site::founded("one");
+    site.ok(&[
+        "log",
+        "append",
+        "orders/7",
+        &json!("7".repeat(3_000)).to_string(),
+    ]);
+
+    let (program, folder, path) = (
+        env!("CARGO_BIN_EXE_meshwork"),
+        site.folder(),
+        site.path("out"),
+    );
+    let consume = format!("{program:?} --dir {folder:?} log consume orders/ --as jobs/a --json");
+    let script = format!("trap '' XFSZ; (ulimit -f 1; ! {consume} >>{path}) && {consume} >>{path}");
+    crate::site::run_script(std::process::Command::new("sh").args(["-c", &script]));
+
+    let printed = read_to_string(path).unwrap();
+    assert_eq!(printed.matches("orders/7").count(), 1, "{printed}");
+}
+
+#[test]
+fn a_reset_during_a_batch_lets_the_consumer_begin_anew() {
+    let site = Site::founded("one");
+    does(&site, "log append orders/7 1");
+    assert_eq!(consume(&site, "jobs/a").1, "1");
+    does(&site, "log append orders/7 2");
+
+    let (program, folder) = (env!("CARGO_BIN_EXE_meshwork"), site.folder());
+    let reset = format!("cat; {program:?} --dir {folder:?} del jobs/a/ --all --yes");
+    site.ok(&[
+        &words("log consume orders/ --as jobs/a --once -- sh -c")[..],
+        &[&reset],
+    ]
+    .concat());
+    assert_eq!(consume(&site, "jobs/a").1, "1");
+}
+
+#[test]
 fn a_consumer_reports_entries_that_have_expired_unread() {
     let site = Site::founded("one");
     assert_eq!(consume(&site, "jobs/a").0, 0);

@@ -179,6 +179,22 @@ fn a_hangup_reloads_the_settings_and_ends_nothing() {
     reload("origins = [\"no-origin\"]", "no-origin");
     std::net::TcpStream::connect(address).unwrap();
 
+    // A request that does not end must not delay the new server.
+    let mut slow = std::net::TcpStream::connect(address).unwrap();
+    std::io::Write::write_all(&mut slow, b"GET /health HTTP/1.1\r\n").unwrap();
+    let moved = crate::site::free_address();
+    std::fs::write(&file, format!("{first}\n[apps]\nlisten = \"{moved}\"\n")).unwrap();
+    site.signal("-HUP");
+    eventually("the new server listens", || {
+        std::net::TcpStream::connect(moved).ok()
+    });
+    assert!(
+        !std::fs::read_to_string(&log)
+            .unwrap()
+            .contains("before all requests")
+    );
+    drop(slow);
+
     site.ok(&["put", "notes/a", "1"]);
     assert!(site.stop().success());
 }

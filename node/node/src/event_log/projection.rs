@@ -56,6 +56,7 @@ pub struct Projection<S, F> {
     unsaved: usize,
     /// When the state was saved, in milliseconds since 1970.
     saved_ms: u64,
+    expired_since_ms: Option<u64>,
 }
 
 /// The snapshots are saved after so many entries, or with the first change after so much time.
@@ -94,6 +95,7 @@ impl EventLog {
             is_new: true,
             unsaved: 0,
             saved_ms: 0,
+            expired_since_ms: None,
         })
     }
 
@@ -157,6 +159,7 @@ where
                 break;
             }
         }
+        self.snapshots.caught_up_ms = Some(day_ms);
         if self.unsaved >= SAVE_AFTER || self.is_due(day_ms) {
             self.save().await?;
             self.saved_ms = day_ms;
@@ -183,6 +186,13 @@ where
                 return Ok(self.snapshots.state());
             }
         }
+    }
+
+    /// Returns the time from which the state may lack entries, because the projection did not run for
+    /// longer than their lifetime. In milliseconds since 1970. The node also logs a warning.
+    #[must_use]
+    pub const fn expired_since_ms(&self) -> Option<u64> {
+        self.expired_since_ms
     }
 
     /// Stores the snapshots if they have changed. The other methods do this after 256 entries, or
@@ -223,6 +233,8 @@ where
     /// Goes back to the last snapshot that has exactly the present entries up to its place.
     async fn check(&mut self, day_ms: u64) -> Result<(), LogError> {
         let (doubted, place) = self.doubted(day_ms).await?;
+        self.note_expired(&doubted, day_ms);
+
         let ranges = self.snapshots.ranges().into_iter();
         for range in ranges.filter(|range| doubted.covers(range.after, range.upto)) {
             let (mut tally, mut after) = (EntryTally::default(), range.after);
@@ -243,6 +255,28 @@ where
         }
         self.checked = place;
         Ok(())
+    }
+
+    /// Reports entries that may have expired before the function has seen them.
+    fn note_expired(&mut self, doubted: &DoubtedIds, day_ms: u64) {
+        let caught_up_ms = self.snapshots.caught_up_ms;
+        let Some(since_ms) = caught_up_ms.filter(|it| self.snapshots.has_expired(*it, day_ms))
+        else {
+            return;
+        };
+
+        // The changes of this node show whether the stream was only idle.
+        let may_lack_entries = match doubted {
+            DoubtedIds::All => true,
+            DoubtedIds::Some(ids) => {
+                let mut unseen = ids.iter().filter(|it| Some(**it) > self.snapshots.upto());
+                unseen.any(|it| self.snapshots.has_expired(it.at_ms(), day_ms))
+            }
+        };
+        if may_lack_entries && self.expired_since_ms.is_none() {
+            tracing::warn!(key = %self.key, since_ms, "entries may have expired before a projection has read them");
+            self.expired_since_ms = Some(since_ms);
+        }
     }
 
     /// Returns the ids that may have changed since the last check, and the place behind them.

@@ -22,6 +22,12 @@ pub(super) struct Snapshots<S> {
     base: S,
     /// In the order of their ids. The last one is the present state.
     later: Vec<StateSnapshot<S>>,
+    /// When the state last had all entries, in milliseconds since 1970.
+    #[serde(default)]
+    pub(super) caught_up_ms: Option<u64>,
+    /// The lifetime of the last entry.
+    #[serde(default)]
+    lifetime_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -79,6 +85,8 @@ impl<S: Clone> Snapshots<S> {
             base_upto: None,
             base: initial,
             later: Vec::new(),
+            caught_up_ms: None,
+            lifetime_ms: None,
         }
     }
 
@@ -93,6 +101,12 @@ impl<S: Clone> Snapshots<S> {
 
     pub(super) const fn base_upto(&self) -> Option<EntryId> {
         self.base_upto
+    }
+
+    /// Whether an entry of this time has expired, if it has the lifetime of the last one.
+    pub(super) fn has_expired(&self, at_ms: u64, day_ms: u64) -> bool {
+        self.lifetime_ms
+            .is_some_and(|it| day_ms.saturating_sub(at_ms) > it)
     }
 
     /// Applies a function for an entry, whose id must be greater than all in the state.
@@ -115,6 +129,9 @@ impl<S: Clone> Snapshots<S> {
         function(&mut last.state, entry);
         last.upto = entry.id;
         last.tally.add(entry.id);
+        self.lifetime_ms = entry
+            .expires_ms
+            .map(|it| it.saturating_sub(entry.id.at_ms()));
         if let Some(expires_ms) = entry.expires_ms {
             let at_ms = entry.id.at_ms();
             let quarter_ms = expires_ms.saturating_sub(at_ms) / 4;

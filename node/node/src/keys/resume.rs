@@ -212,6 +212,23 @@ pub async fn watch_covering(
     Ok(CursorWatch { coverage, ..watch })
 }
 
+/// Whether this node is one of several servers, and misses the changes of the others: too few of them
+/// answer, or its disk is full.
+pub async fn is_stale_server(mesh: &Mesh, prefix: &Prefix) -> bool {
+    // Both causes concern each key, so any key shows them.
+    let Ok(key) = Key::new(&prefix.namespace, b"*") else {
+        return false;
+    };
+
+    let me = mesh.id();
+    let is_stale = mesh.call(move |node, _| {
+        let servers = node.placement().servers();
+        let misses_changes = node.replication().is_stalled(&key) || node.store_failure().is_some();
+        servers.len() > 1 && servers.contains(&me) && misses_changes
+    });
+    is_stale.await.unwrap_or(false)
+}
+
 impl CursorWatch {
     /// Waits for the next event.
     ///

@@ -145,7 +145,7 @@ pub enum QueueError {
     },
     /// The queue is full, and nothing was pushed. There is room again after some jobs are done.
     #[error(
-        "the queue is full: {waiting} of {max} jobs are waiting. Try again later, start more workers, or raise the limit \
+        "the queue is full: {waiting} of {max} jobs are waiting. Push fewer, try again later, start more workers, or raise the limit \
          (`meshwork queue set QUEUE --max`)"
     )]
     Full {

@@ -74,7 +74,11 @@ impl ServiceCaller {
         let resolved = timeout_at(deadline, resolve(&url)).await;
         let asked = match resolved.unwrap_or_else(|late| Err(late.into())) {
             Ok(addresses) => match self.reach.admit(addresses).map(|it| self.web.at(it)) {
-                Ok(web) => web.ask((&url, request), deadline, RESULT_BYTES_MAX).await,
+                // One further byte shows that an answer is too long.
+                Ok(web) => {
+                    web.ask((&url, request), deadline, RESULT_BYTES_MAX + 1)
+                        .await
+                }
                 Err(why) => return StepEnd::Refused(why),
             },
             Err(error) => Err(FailAsk::Unreached(format!(

@@ -171,7 +171,7 @@ impl<E: std::error::Error> From<E> for StepFailure {
 }
 
 /// Returns the part of an answer that is stored, as JSON: all of a short answer, or the beginning
-/// of a longer one as text.
+/// of a longer one as text in the field `cut_off`, which no step can mistake for the whole.
 pub fn as_result(answer: &[u8]) -> String {
     if answer.trim_ascii().is_empty() {
         return Json::Null.to_string();
@@ -182,10 +182,16 @@ pub fn as_result(answer: &[u8]) -> String {
     {
         return whole;
     }
+
+    let plain = Json::from(String::from_utf8_lossy(answer).trim_end()).to_string();
+    if answer.len() <= RESULT_BYTES_MAX && plain.len() <= RESULT_BYTES_MAX {
+        return plain;
+    }
+
     let begin = answer.get(..RESULT_BYTES_MAX).unwrap_or(answer);
     let mut text: Vec<char> = String::from_utf8_lossy(begin).trim_end().chars().collect();
     loop {
-        let shown = Json::String(text.iter().collect()).to_string();
+        let shown = json!({"cut_off": String::from_iter(&text)}).to_string();
         if shown.len() <= RESULT_BYTES_MAX {
             return shown;
         }
@@ -208,10 +214,11 @@ mod tests {
         assert_eq!(as_result(b"paid\n"), r#""paid""#);
         for long in [vec![b'x'; 100_000], vec![0; 100_000], vec![0xff; 100_000]] {
             let kept = as_result(&long);
-            let text: String = serde_json::from_str(&kept).unwrap();
+            let marked: Json = serde_json::from_str(&kept).unwrap();
+            let text = marked["cut_off"].as_str().unwrap();
             assert!(kept.len() <= RESULT_BYTES_MAX && text.len() > 500);
         }
         let json = format!("[{}1]", "1,".repeat(9_000));
-        assert!(as_result(json.as_bytes()).starts_with("\"[1,1"));
+        assert!(as_result(json.as_bytes()).starts_with(r#"{"cut_off":"[1,1"#));
     }
 }

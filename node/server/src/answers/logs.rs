@@ -79,6 +79,10 @@ pub struct UnconfirmedEntries {
     /// has their entries.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub missing: usize,
+    /// True if the node may miss entries, because it reaches too few replicas or its disk is full. A
+    /// later answer has them. Otherwise absent.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub stale: bool,
     /// The time before which this consumer skips entries, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_ms: Option<u64>,

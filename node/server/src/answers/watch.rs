@@ -38,6 +38,13 @@ pub struct UpToDate {
     pub missing: usize,
 }
 
+/// The event `stale` of a watch: its server is cut off or full, or has recovered.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct StaleWatch {
+    /// Whether the changes at other servers follow only later.
+    pub stale: bool,
+}
+
 /// The event `changed` of a watch of strong keys: the keys that were changed together.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ChangedKeys<'a> {

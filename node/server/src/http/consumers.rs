@@ -95,6 +95,7 @@ pub(super) async fn read(
         receipt: batch.receipt.to_string(),
         more: batch.more,
         missing: batch.missing,
+        stale: batch.stale,
         since_ms: Some(batch.since_ms).filter(|at_ms| *at_ms > 0),
         expired_since_ms: batch.expired_since_ms,
     }))

@@ -17,8 +17,8 @@ use meshwork_node::{CursorEvent, Mesh, Options, RequestError, WatchStart};
 use meshwork_sync::{Cursor, Found, Key, LostPlace, Prefix, ReadError};
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::events::{event, event_at, feed, place};
-use super::watch::whole;
+use super::events::{event, event_at, place};
+use super::watch::{watch_feed, whole};
 use super::{Door, DoorFailure};
 use crate::answers::bytes::Bytes;
 use crate::answers::keys::ListedKey;
@@ -43,7 +43,7 @@ pub(super) async fn follow(
     let place = place(&door)?;
     let (start, mut garbage) =
         start_of(&door.mesh, &prefix, from, &past, WatchCoverage::Complete).await;
-    let watch = door.mesh.watch_from(prefix, start);
+    let watch = door.mesh.watch_from(prefix.clone(), start);
     let watch = match watch.await {
         Err(RequestError::Refused(ReadError::Strong { namespace })) => {
             let message = format!(
@@ -54,7 +54,7 @@ pub(super) async fn follow(
         watch => watch?,
     };
     let mesh = door.mesh.clone();
-    Ok(feed(&door, place, |events| async move {
+    Ok(watch_feed(&door, place, &prefix, |events| async move {
         let changes = stream::unfold(watch, |mut it| async { Some((it.next().await?, it)) });
         let mut changes = Box::pin(changes.peekable());
         while let Some(first) = changes.next().await {
@@ -158,7 +158,10 @@ async fn event_of(
         CursorEvent::Changed { key, cursor } => {
             let event = match tells {
                 Tells::Keys => event("changed", &changed_key(&whole(&key), cursor)),
-                Tells::Values => event("changed", &value(mesh, &key, cursor).await?),
+                Tells::Values => event(
+                    "changed",
+                    &value(mesh, &key, cursor, Options::default()).await?,
+                ),
             };
             match cursor {
                 Some(cursor) => event.id(cursor.to_string()),
@@ -185,15 +188,20 @@ fn changed_key<'a>(name: &'a [u8], cursor: Option<Cursor>) -> ListedKey<'a, Show
 }
 
 /// Returns a key and its value as JSON, or `None` when the node has stopped.
-pub(super) async fn value(mesh: &Mesh, key: &Key, cursor: Option<Cursor>) -> Option<Box<RawValue>> {
-    let (since, options) = (CausalContext::default(), Options::default());
+pub(super) async fn value(
+    mesh: &Mesh,
+    key: &Key,
+    cursor: Option<Cursor>,
+    options: Options,
+) -> Option<Box<RawValue>> {
     let name = whole(key);
     let mut changed = changed_key(&name, cursor);
     loop {
-        let read = mesh.read_up_to(key, since.clone(), options, FREE_BYTES);
+        let read = mesh.read_up_to(key, CausalContext::new(), options, FREE_BYTES);
         match read.await {
             Ok(found) if !found.object.shows_value() => {
                 changed.deleted = true;
+                changed.stale = found.stale;
             }
             Ok(found) => return shown(mesh, name, cursor, found).await,
             Err(RequestError::Refused(ReadError::Busy)) => {

@@ -1,5 +1,6 @@
 //! `/v1/keys`: values of every kind.
 
+use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use meshwork_crdt::{ApplyOp, Draft, Kind, Op, RecordUpdate};
 use meshwork_node::internals::strong::revision_of;
@@ -67,12 +68,20 @@ async fn replace(asked: &KeyRequest, op: Op) -> JsonResult<Acknowledged> {
     }
 }
 
+/// The media type of RFC 7396, which has the effect of `merge=1`.
+const MERGE_PATCH: &[u8] = b"application/merge-patch+json";
+
 pub(super) async fn update(
     asked: KeyRequest,
     Parameters(query): Parameters<KeyQuery>,
+    headers: HeaderMap,
     fields: JsonBody,
 ) -> JsonResult<Acknowledged> {
-    let update = match is_one("merge", query.merge)? {
+    let content_type = headers.get(header::CONTENT_TYPE);
+    let is_declared = content_type.is_some_and(|it| it.as_bytes().starts_with(MERGE_PATCH));
+    let merge = query.merge.or(is_declared.then_some(1));
+
+    let update = match is_one("merge", merge)? {
         true => RecordUpdate::of_merge_patch(fields.bytes()),
         false => RecordUpdate::of_fields(fields.bytes()),
     };

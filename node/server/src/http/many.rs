@@ -2,16 +2,17 @@
 
 use axum::Extension;
 use futures::{StreamExt, stream};
-use meshwork_node::Mesh;
 use meshwork_node::internals::access::{Access, with_key};
+use meshwork_node::{Mesh, Options};
 use meshwork_sync::{Key, Right};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::ops::Data;
+use super::request::options;
 use super::session::SessionMesh;
 use super::strong_txn::parse;
-use super::{DoorFailure, Json, JsonResult, Parsed, follow};
+use super::{DoorFailure, Json, JsonResult, Parameters, Parsed, follow};
 use crate::answers::keys::FoundKeys;
 
 /// The largest number of keys in one request.
@@ -29,11 +30,21 @@ pub(super) struct WantedKeys {
     keys: Vec<Data>,
 }
 
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct ManyQuery {
+    level: Option<String>,
+    timeout_ms: Option<u64>,
+}
+
 pub(super) async fn read(
     SessionMesh(mesh): SessionMesh,
     Extension(access): Extension<Access>,
+    Parameters(asked): Parameters<ManyQuery>,
     Parsed(wanted): Parsed<WantedKeys>,
 ) -> JsonResult<FoundKeys<Box<RawValue>>> {
+    let options = options(asked.level.as_deref(), asked.timeout_ms)?;
     if wanted.keys.len() > KEYS_MAX {
         let message = format!("a request can read at most {KEYS_MAX} keys");
         return Err(DoorFailure::too_large(message));
@@ -44,14 +55,19 @@ pub(super) async fn read(
         access.check(&with_key(Right::Read, &key))?;
         keys.push(key);
     }
-    let found = values(&mesh, keys).await?;
+    let found = values(&mesh, keys, options).await?;
     Ok(Json(FoundKeys { found }))
 }
 
 /// Returns the value of each key, in the same form as the events of a watch.
-pub(super) async fn values(mesh: &Mesh, keys: Vec<Key>) -> Result<Vec<Box<RawValue>>, DoorFailure> {
+pub(super) async fn values(
+    mesh: &Mesh,
+    keys: Vec<Key>,
+    options: Options,
+) -> Result<Vec<Box<RawValue>>, DoorFailure> {
     let at_once = mesh.reads_at_once(AT_ONCE).await;
-    let read = stream::iter(keys).map(|key| async move { follow::value(mesh, &key, None).await });
+    let read =
+        stream::iter(keys).map(|key| async move { follow::value(mesh, &key, None, options).await });
     let read: Vec<Option<_>> = read.buffered(at_once).collect().await;
     let read: Option<Vec<_>> = read.into_iter().collect();
     read.ok_or_else(DoorFailure::stopped)

@@ -88,7 +88,7 @@ pub(super) async fn list(
         Some(namespace) => {
             let keys = names.iter().map(|name| Key::new(namespace, name));
             let keys = keys.collect::<Result<Vec<_>, _>>()?;
-            Some(values(&door.mesh, keys).await?)
+            Some(values(&door.mesh, keys, options).await?)
         }
         None => None,
     };
@@ -108,6 +108,14 @@ async fn list_folders(door: &Door, mut list: List) -> Result<Listed, DoorFailure
     let depth = list.prefix.as_ref().map_or(0, |it| it.name.len());
     let names_max = std::mem::replace(&mut list.names_max, NAMES_PER_SEEK).min(1_000);
     let (mut names, mut missing, mut stale) = (Vec::new(), 0, false);
+
+    // The name of a folder stands for the place behind all of its keys.
+    if let Some(after) = &mut list.after
+        && folder_of(after, depth).is_some_and(|it| it.len() == after.len())
+    {
+        after.resize(Key::NAME_BYTES_MAX, u8::MAX);
+    }
+
     'page: for _ in 0..SEEKS_MAX {
         let (part, before) = (door.mesh.list(list.clone()).await?, names.len());
         (missing, stale) = (part.missing.max(missing), stale || part.stale);
@@ -132,9 +140,14 @@ async fn list_folders(door: &Door, mut list: List) -> Result<Listed, DoorFailure
         }
         list.names_max = NAMES_PER_SEEK + 2 * (names.len() - before);
     }
+
+    let next = list.after.map(|after| match folder_of(&after, depth) {
+        Some(folder) if after.ends_with(&[u8::MAX]) => folder.into(),
+        Some(_) | None => after,
+    });
     Ok(Listed {
         names,
-        next: list.after,
+        next,
         missing,
         stale,
     })

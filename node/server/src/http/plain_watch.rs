@@ -17,7 +17,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::events::{Events, event_at, feed, place};
 use super::follow::start_of;
-use super::watch::whole;
+use super::watch::{watch_feed, whole};
 use super::{Door, DoorFailure};
 use crate::answers::bytes::Bytes;
 use crate::answers::watch::{ChangedKey, MissedChanges};
@@ -59,17 +59,22 @@ pub(super) async fn plain_watch(
     let first = next_event(&mut watch).await;
     let first = first.ok_or_else(DoorFailure::stopped)?;
 
-    Ok(feed(&door, place, |events| async move {
-        let _subscription = subscription;
-        events.send(first).await;
-        while let Some(event) = next_event(&mut watch).await {
-            events.send(event).await;
-        }
+    Ok(watch_feed(
+        &door,
+        place,
+        &prefix.clone(),
+        |events| async move {
+            let _subscription = subscription;
+            events.send(first).await;
+            while let Some(event) = next_event(&mut watch).await {
+                events.send(event).await;
+            }
 
-        if is_strong(&mesh, &prefix).await {
-            send_strong(PlainWatch::after(mesh, prefix, None), events).await;
-        }
-    }))
+            if is_strong(&mesh, &prefix).await {
+                send_strong(PlainWatch::after(mesh, prefix, None), events).await;
+            }
+        },
+    ))
 }
 
 /// Returns `None` when the node has stopped, or the namespace has become strong.

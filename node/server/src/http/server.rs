@@ -59,6 +59,7 @@ pub struct Http {
     url: String,
     serving: Locked<Option<JoinHandle<()>>>,
     stop: CancellationToken,
+    port_closed: CancellationToken,
     _stop_on_drop: DropGuard,
 }
 
@@ -290,8 +291,10 @@ impl Http {
             usage::record(&door);
         }
         let span = node_span(&door.mesh);
+        let port_closed = CancellationToken::new();
         let server = Server {
             listener,
+            closes_port: port_closed.clone().drop_guard(),
             tls: opening.tls,
             door,
             tasks: JoinSet::new(),
@@ -301,6 +304,7 @@ impl Http {
             address,
             url,
             serving: Locked::new(Some(span.in_scope(|| spawn(server.run(begun))))),
+            port_closed,
             _stop_on_drop: stop.clone().drop_guard(),
             stop,
         })
@@ -334,6 +338,12 @@ impl Http {
     }
 }
 
+/// Begins to stop a server, and returns when its port is free. Open requests may still be running.
+pub async fn close_port(http: &Http) {
+    http.stop.cancel();
+    http.port_closed.cancelled().await;
+}
+
 /// Continues the sagas that nodes can carry out without a client, because their steps are requests.
 /// The API server for local programs, of which a node has only one, also watches for sagas of other
 /// nodes.
@@ -362,6 +372,7 @@ fn sync_folders(door: &Door) {
 /// The task that owns the socket and all other tasks of the server.
 struct Server {
     listener: TcpListener,
+    closes_port: DropGuard,
     tls: Option<WebDoor>,
     door: Door,
     tasks: JoinSet<()>,
@@ -397,7 +408,14 @@ impl Server {
                 }
             }
         }
-        drop((self.listener, begun));
+
+        // A reload starts the successor of the server for applications at once, with its own notice.
+        let has_successor = self.door.gate.has_page();
+        if has_successor {
+            self.notice.remove();
+        }
+        drop((self.listener, begun, self.closes_port));
+
         let quiet = async { while self.tasks.join_next().await.is_some() {} };
         if tokio::time::timeout(GRACE, quiet).await.is_err() {
             tracing::warn!(
@@ -406,7 +424,9 @@ impl Server {
             );
         }
         self.tasks.shutdown().await;
-        self.notice.remove();
+        if !has_successor {
+            self.notice.remove();
+        }
     }
 }
 

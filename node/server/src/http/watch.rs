@@ -1,17 +1,23 @@
 //! `/v1/watch`: changes as they happen.
 
+use std::time::Duration;
+
 use axum::Extension;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use meshwork_node::internals::access::Access;
+use meshwork_node::internals::driver::PoolPermit;
+use meshwork_node::internals::keys::is_stale_server;
 use meshwork_sync::{Key, Prefix};
 use serde::Deserialize;
+use tokio::time::sleep;
 
-use super::events::last_event;
+use super::events::{Events, event, feed, last_event};
 use super::follow::{Tells, follow};
 use super::plain_watch::plain_watch;
 use super::request::is_one;
 use super::{Door, DoorFailure, Parameters};
+use crate::answers::watch::StaleWatch;
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -55,6 +61,37 @@ pub(super) async fn watch(
     }
     plain_watch(door, prefix, last, access.past()).await
 }
+
+/// Like [`feed`], and also tells the client while this server is cut off or full. Its
+/// watch would otherwise look like one of keys that do not change.
+pub(super) fn watch_feed<W: Future<Output = ()> + Send + 'static>(
+    door: &Door,
+    place: PoolPermit,
+    prefix: &Prefix,
+    work: impl FnOnce(Events) -> W,
+) -> Response {
+    let mesh = door.mesh.clone();
+    let prefix = prefix.clone();
+
+    feed(door, place, |events| {
+        let work = work(events.clone());
+        let reports = async move {
+            let mut reported = false;
+            loop {
+                sleep(QUORUM_CHECK_EVERY).await;
+                let stale = is_stale_server(&mesh, &prefix).await;
+                if std::mem::replace(&mut reported, stale) != stale {
+                    events.send(event("stale", &StaleWatch { stale })).await;
+                }
+            }
+        };
+        async move {
+            tokio::select! { () = work => {}, () = reports => {} }
+        }
+    })
+}
+
+const QUORUM_CHECK_EVERY: Duration = Duration::from_secs(10);
 
 /// Parses a prefix from an address.
 pub(super) fn parse(prefix: &str) -> Result<Prefix, DoorFailure> {

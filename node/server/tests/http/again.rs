@@ -220,5 +220,54 @@ async fn several_keys_are_read_at_once_and_listed_with_their_values() {
     let many = json!({ "keys": many }).to_string();
     let refused = home.post("/v1/keys", many).await;
     assert_eq!(refused.refusal(), "413 too_large");
+    let refused = home.post("/v1/keys?level=junk", &keys).await;
+    assert_eq!(refused.refusal(), "400 bad_level");
+    home.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_page_of_folders_ends_with_a_name_and_the_next_one_begins_behind_it() {
+    let home = Home::open().await;
+    for name in ["a/1", "a/2", "b/1"] {
+        home.put(&format!("/v1/keys/notes/{name}"), "x").await;
+    }
+
+    let path = "/v1/names?prefix=notes/&folders=1&limit=1";
+    assert_eq!(home.read(path).await["next"], "notes/a/");
+    let second = home.read(&format!("{path}&after=notes/a/")).await;
+    assert_eq!(second["names"], json!(["notes/b/"]));
+    home.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_type_of_a_merge_patch_keeps_the_other_inner_fields() {
+    let home = Home::open().await;
+    home.put("/v1/keys/notes/a", r#"{"o":{"x":1,"y":2}}"#).await;
+
+    let headers = "Content-Length: 13\r\nContent-Type: application/merge-patch+json\r\n";
+    let head = home.head("PATCH", "/v1/keys/notes/a", headers);
+    client::raw(home.http.address(), &head, br#"{"o":{"x":5}}"#)
+        .await
+        .good();
+    assert_eq!(
+        home.read("/v1/keys/notes/a?raw=1").await,
+        json!({"o": {"x": 5, "y": 2}})
+    );
+    home.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_parameter_keeps_its_last_digit_and_a_query_its_end() {
+    let home = Home::open().await;
+    home.put("/v1/keys/notes/a", r#"{"f":113.14079356317397}"#)
+        .await;
+
+    let query = r#"{"namespace": "notes", "parameters": [113.14079356317397],
+        "sql": "SELECT count(*) AS n FROM notes WHERE value->>'f' = ?"}"#;
+    assert_eq!(home.change("/v1/query", query).await["rows"][0]["n"], 1);
+
+    home.put("/v1/views/notes", "{}").await;
+    let cut = json!({"namespace": "notes", "sql": "SELECT count(*) FROM notes\0 WHERE 0"});
+    assert_eq!(home.post("/v1/query", cut.to_string()).await.status, 400);
     home.close().await;
 }

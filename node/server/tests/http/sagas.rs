@@ -165,7 +165,10 @@ async fn nodes_call_services_and_have_them_undo_what_they_did() {
     assert_eq!(status["state"], "undone", "{status}");
     let why = "ship: the answer was 409 Conflict: no stock";
     assert_eq!(status["undone_because"], why);
-    let kept = status["steps"][1]["result"].as_str().unwrap().len();
+    let kept = status["steps"][1]["result"]["cut_off"]
+        .as_str()
+        .unwrap()
+        .len();
     assert!((1_000..=4_096).contains(&kept), "{kept}");
     let paths = ["pay", "endless", "full", "unpack", "refund"];
     assert_eq!(service.paths(), paths);

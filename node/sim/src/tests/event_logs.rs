@@ -168,6 +168,24 @@ fn entries_that_expire_stay_in_a_projection() {
     assert!(!keeps_expired_entries(Some(NodeBug::ExpiredEntriesLost)));
 }
 
+#[test]
+fn a_projection_reports_entries_that_have_expired_during_its_pause() {
+    assert!(simulate(5, None, |mut writers| async move {
+        writers.expires = Expires::After(Lifetime::new(secs(100)).unwrap());
+        writers.append_apart(2).await;
+        writers.heal().await;
+        let mut projection = writers.project(0).await;
+        projection.catch_up().await.unwrap();
+        writers.append_apart(2).await;
+        writers.heal().await;
+        writers.world.sleep(secs(100)).await;
+
+        let mut restarted = writers.project(0).await;
+        restarted.catch_up().await.unwrap();
+        projection.expired_since_ms().is_none() && restarted.expired_since_ms().is_some()
+    }));
+}
+
 /// Reads in pages of three entries until there are no more.
 async fn read_on(log: &EventLog, cursor: &mut LogCursor, read: &mut Vec<LogEntry>) {
     loop {

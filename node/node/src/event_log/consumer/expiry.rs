@@ -27,8 +27,9 @@ pub(super) struct ReadFindings<'a> {
     /// The time before the search.
     pub(super) now_ms: u64,
     pub(super) namespace_lifetime_ms: Option<u64>,
-    /// Whether the member has listed the present entries, instead of following its changes.
-    pub(super) has_scanned: bool,
+    /// Whether the member cannot see expired entries, because it has listed the present ones instead of
+    /// following its changes, or reaches too few replicas.
+    pub(super) is_blind: bool,
     /// Whether the search has reached the last entry.
     pub(super) is_complete: bool,
     /// The unconfirmed entries that have no value any more.
@@ -83,7 +84,7 @@ impl ExpiryRecord {
     fn has_gap(&self, read: &ReadFindings<'_>) -> bool {
         let lifetime_ms = self.shortest_lifetime_ms(read);
         if lifetime_ms.is_some_and(|it| self.lag_ms(read) > it) {
-            return read.has_scanned || !read.vanished.is_empty();
+            return read.is_blind || !read.vanished.is_empty();
         }
 
         // An older entry may have been confirmed, because its mark expires an hour after it.

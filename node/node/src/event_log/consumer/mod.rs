@@ -33,7 +33,8 @@ use super::read::{PAGE_MAX, READ_AT_ONCE};
 use super::{LogEntry, LogError};
 use crate::keys::Watch;
 use crate::keys::bundles::EntryReader;
-use crate::mesh::{Mesh, Options, RequestError};
+use crate::keys::resume::is_stale_server;
+use crate::mesh::{Mesh, Options};
 
 /// A reader of all logs under a prefix, whose position is stored in the mesh.
 ///
@@ -84,6 +85,9 @@ pub struct ConsumedBatch {
     /// The number of partitions, of 4,096, that no reachable member has completely. A later read
     /// returns their entries.
     pub missing: usize,
+    /// Whether the member may miss entries, because it reaches too few replicas or its disk is full. A
+    /// later read returns them.
+    pub stale: bool,
     /// The time before which the consumer [skips](LogConsumer::since) entries, or 0.
     pub since_ms: u64,
     /// Reports a gap: entries that arrived after this time may have expired, or were deleted, before
@@ -168,15 +172,16 @@ impl LogConsumer {
         let lifetime = policy.ok_or(LogError::STOPPED)?.lifetime();
 
         let since_ms = self.start_ms(now_ms).await?;
-        let known = self.expiry_record(now_ms).await?;
+        let (known, stale) = self.expiry_record(now_ms).await?;
+        let stale = stale || is_stale_server(&self.mesh, &self.logs).await;
         let step = self.search_on(since_ms).await?;
         let (entries, vanished) = self.entries(step.unconfirmed).await?;
 
         let findings = ReadFindings {
             now_ms,
             namespace_lifetime_ms: lifetime.map(Lifetime::ms),
-            has_scanned: step.has_scanned,
-            is_complete: step.is_complete,
+            is_blind: step.has_scanned || stale,
+            is_complete: step.is_complete && !stale,
             vanished: &vanished,
         };
         let mut record = known.after(&findings, entries.iter().map(|(_, entry)| entry));
@@ -208,6 +213,7 @@ impl LogConsumer {
             receipt,
             more: step.more,
             missing: step.missing,
+            stale,
             since_ms,
             expired_since_ms,
         })
@@ -287,15 +293,17 @@ impl LogConsumer {
     }
 
     /// The first read stores a record, because its batch may stay unconfirmed until it expires.
-    async fn expiry_record(&self, now_ms: u64) -> Result<ExpiryRecord, LogError> {
-        let stored = self.read_own(&own_name(EXPIRY, self.prefix_id())).await?;
+    /// Also returns whether this member reaches too few replicas.
+    async fn expiry_record(&self, now_ms: u64) -> Result<(ExpiryRecord, bool), LogError> {
+        let name = own_name(EXPIRY, self.prefix_id());
+        let (stored, stale) = self.position.read(&self.mesh, &name, self.options).await?;
         if let Some(record) = ExpiryRecord::read(&stored) {
-            return Ok(record);
+            return Ok((record, stale));
         }
 
         let record = ExpiryRecord::new(now_ms);
         self.confirm(&self.receipt(None, Some(record))).await?;
-        Ok(record)
+        Ok((record, stale))
     }
 
     /// Searches from the stored place of this member until a step finds entries.
@@ -370,13 +378,7 @@ impl LogConsumer {
     }
 
     async fn read_own(&self, name: &str) -> Result<Object, LogError> {
-        let key = self.position.key(name)?;
-        let reader = EntryReader::new(&self.mesh, self.options);
-        match reader.read(&key, usize::MAX).await {
-            // Without the replicas, a key that this node lacks counts as absent. At worst, the
-            // consumer then gets an entry again.
-            Err(RequestError::Refused(ReadError::NotHere)) => Ok(Object::new()),
-            found => Ok(found?.object),
-        }
+        let (object, _stale) = self.position.read(&self.mesh, name, self.options).await?;
+        Ok(object)
     }
 }

@@ -1,13 +1,14 @@
 //! The keys in which a consumer stores its position.
 
 use futures::{StreamExt, TryStreamExt, stream};
-use meshwork_crdt::Op;
-use meshwork_sync::{Expires, InvalidKey, Key, KeyChange, Work, WorkFunction};
+use meshwork_crdt::{Object, Op};
+use meshwork_sync::{Expires, InvalidKey, Key, KeyChange, ReadError, Work, WorkFunction};
 
 use super::marks::{MarkHash, mark_hash};
 use super::receipt::BatchReceipt;
 use crate::event_log::LogError;
 use crate::event_log::read::PAGE_MAX;
+use crate::keys::bundles::EntryReader;
 use crate::mesh::{Mesh, Options, RequestError};
 
 /// The stored position of a consumer. A confirmation needs only this, because it reads no log.
@@ -51,6 +52,15 @@ impl ConsumerPosition {
             return Err(LogError::ForeignReceipt);
         }
 
+        // The first read has stored this record. Without it, the consumer was reset since, and its
+        // place would hide the earlier entries.
+        let mut place = receipt.place.as_ref();
+        if let Some(owner) = receipt.owner.filter(|_| place.is_some()) {
+            let name = own_name(EXPIRY, owner.prefix);
+            let (record, _stale) = self.read(mesh, &name, options).await?;
+            place = place.filter(|_| record.has_value());
+        }
+
         let mut changes = Vec::<(String, Work)>::new();
         for (group, marks) in receipt.marks.clone() {
             let work = WorkFunction::new(move |draft| marks.write(draft));
@@ -71,7 +81,7 @@ impl ConsumerPosition {
 
         // The place follows the marks. Otherwise a failed confirmation would hide its entries until
         // the next scan.
-        if let Some((id, place)) = &receipt.place {
+        if let Some((id, place)) = place {
             let put = Op::Put(place.encode());
             self.write(mesh, own_name(PLACE, *id), put.into(), options)
                 .await?;
@@ -91,6 +101,23 @@ impl ConsumerPosition {
     pub(super) fn key(&self, name: &str) -> Result<Key, InvalidKey> {
         let name = [self.name.name(), b"/", name.as_bytes()].concat();
         Key::new(self.name.namespace(), &name)
+    }
+
+    /// Reads a key of the position. Also returns whether the answer may be outdated.
+    pub(super) async fn read(
+        &self,
+        mesh: &Mesh,
+        name: &str,
+        options: Options,
+    ) -> Result<(Object, bool), LogError> {
+        let key = self.key(name)?;
+        match EntryReader::new(mesh, options).read(&key, usize::MAX).await {
+            Ok(found) => Ok((found.object, found.stale)),
+            // Without the replicas, a key that this node lacks counts as absent. At worst, the
+            // consumer then gets an entry again.
+            Err(RequestError::Refused(ReadError::NotHere)) => Ok((Object::new(), true)),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// The lifetime of the namespace does not apply, because a mark must outlive its entry.

@@ -96,7 +96,7 @@ routes! {
     /// At most 200 keys. Each has the form of an event of `/v1/watch` with `values=1`: its values,
     /// or `"deleted": true` if there are none, or `"bytes"` if they are long, or `"error"`.
     POST "/v1/keys" => many::read, Keys, AnyToken, About::default()
-        .session().body::<many::WantedKeys>().optional()
+        .query::<many::ManyQuery>().session().body::<many::WantedKeys>().optional()
         .answer::<FoundKeys>("The keys, in the order of the request.");
 
     /// Change several keys
@@ -262,7 +262,8 @@ routes! {
             has been reported. `missing` counts the partitions of which no reachable node has all \
             keys. `snapshot` has `{\"why\": …}`: the node does not know all changes since the \
             cursor. All present keys follow, up to `up_to_date`, and every other key has been \
-            deleted.")
+            deleted.\n\nIn both forms, `stale` has `{\"stale\": true}` if a server is cut off or full, so \
+            that the changes at other servers follow later, and `{\"stale\": false}` afterwards.")
         .fails(&[409]);
 
     /// Ask the replicas of a key which version they have
