@@ -858,8 +858,8 @@ export class Replica extends Store<ReplicaState> {
         discard?: boolean;
     }): Promise<void>;
     /**
-     * Stores the pending changes, and closes the replica in this tab. Unless it is offline, it first
-     * delivers its changes for up to 5 s. Resolves with `false` if some remain for the next `open`.
+     * Stores the pending changes, and closes the replica in this tab. In a script, a connected replica
+     * first delivers its changes for up to 5 s. Resolves with `false` if some remain for the next `open`.
      */
     close(): Promise<boolean>;
     #private;

@@ -70,6 +70,8 @@ export class Replica extends Store {
   #keys;
   #transactions;
   #lastUser;
+  /** Whether an attempt to connect has failed. */
+  #wasOffline = false;
   /** @type {Set<string>} */
   #warned = new Set();
 
@@ -92,6 +94,7 @@ export class Replica extends Store {
     this.#keys = keyCallsOf(this.#engine);
     this.subscribe(({ connection }) => connection === 'closed' && remote.close());
     this.subscribe(state => this.#warn(state));
+    this.subscribe(({ connection }) => { this.#wasOffline ||= connection === 'offline'; });
     transport.closing.signal.addEventListener('abort', () => this.#end());
   }
 
@@ -386,41 +389,47 @@ export class Replica extends Store {
   }
 
   /**
-   * Stores the pending changes, and closes the replica in this tab. Unless it is offline, it first
-   * delivers its changes for up to 5 s. Resolves with `false` if some remain for the next `open`.
+   * Stores the pending changes, and closes the replica in this tab. In a script, a connected replica
+   * first delivers its changes for up to 5 s. Resolves with `false` if some remain for the next `open`.
    * @returns {Promise<boolean>}
    */
   async close() {
-    await this.#transactions.thenStep(() => {}).catch(() => {});
-    await this.#deliver();
+    // A page shows its unsent changes, and its next visit delivers them.
+    const isScript = !globalThis.document && !this.#engine.ended;
+    await this.#end(() => isScript && this.#isDelivering());
 
-    const wasOpen = !this.#engine.ended;
-    await this.#end();
+    if (!this.#engine.ended) {
+      await this.#deliver();
+      await this.#end();
+    }
 
     const unsent = this.current.changes.filter(change => change.state === 'stored').length;
-    // A page shows its unsent changes, but a script ends without a word.
-    if (unsent && wasOpen && !globalThis.document) {
+    if (unsent && isScript) {
       console.warn(`Meshwork: the replica closes with ${unsent} unsent changes. Open it again to deliver them.`);
     }
     return !unsent;
   }
 
-  #end() {
-    return this.#transactions.thenStep(() => this.#engine.end(closed())).catch(() => {});
+  /** @param {() => boolean} staysOpen It is asked once the pending changes are stored. */
+  #end(staysOpen = () => false) {
+    return this.#transactions.thenStep(() => staysOpen() || this.#engine.end(closed())).catch(() => {});
   }
 
   /** Waits for a bounded time until no change is on its way. */
   async #deliver() {
     const { promise, resolve } = deferred();
     const timer = setTimeout(resolve, CLOSE_WAIT_MS);
-    const unsubscribe = this.subscribe(({ connection, changes }) => {
-      const canSend = connection === 'connecting' || connection === 'online';
-      if (!canSend || !changes.some(change => change.state === 'stored' && !change.error)) resolve(undefined);
-    });
+    const unsubscribe = this.subscribe(() => this.#isDelivering() || resolve(undefined));
 
     await promise;
     clearTimeout(timer);
     unsubscribe();
+  }
+
+  #isDelivering() {
+    const { connection, changes } = this.current;
+    const canSend = connection === 'online' || connection === 'connecting' && !this.#wasOffline;
+    return canSend && changes.some(change => change.state === 'stored' && !change.error);
   }
 }
 

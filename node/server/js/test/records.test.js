@@ -121,6 +121,8 @@ for (const isSubscribed of [true, false]) {
     mesh.delete('live/raw');
     assert.deepEqual(keys.current, []);
     await items.list();
+    // A replica that may still connect would deliver its changes first.
+    await until(() => mesh.current.connection === 'offline');
     const closing = mesh.close();
     items.delete('b');
     assert.deepEqual([ids(), await closing.then(ids)], ['c', 'b,c']);
