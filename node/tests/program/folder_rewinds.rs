@@ -79,6 +79,7 @@ fn a_rewind_deletes_a_later_concurrent_version_and_leaves_the_patterns() {
         ann.names().contains("letter (").then_some(())
     });
 
+    let with_both = now();
     ann.site
         .refuses(&ann.rewind(&before), INCOMPLETE, "not rewound: .meshignore");
     eventually("only the good version remains", || {
@@ -86,6 +87,11 @@ fn a_rewind_deletes_a_later_concurrent_version_and_leaves_the_patterns() {
     });
     ann.wait();
     assert!(!ann.site.ok(&["files", "ls", "photos/"]).contains("secret"));
+
+    ann.site.ok(&ann.rewind(&with_both));
+    eventually("a second rewind returns the deleted version", || {
+        bob.names().contains("letter (").then_some(())
+    });
 }
 
 #[test]

@@ -134,7 +134,8 @@ fn a_balancer_can_demand_quorums_and_strong_keys() {
     assert_eq!(get(&one, "/ready?need=quorom").0, 400);
 
     two.kill();
-    until("/ready?need=quorum", 503);
+    assert_eq!(get(&one, "/ready?need=quorum").0, 503);
+    until("/ready?need=strong", 503);
     let lacks = get(&one, "/ready?need=strong,quorum").1["lacks"].clone();
     assert_eq!(lacks, serde_json::json!(["strong", "quorum"]));
     assert_eq!(get(&one, "/ready").0, 200);

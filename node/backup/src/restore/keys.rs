@@ -42,8 +42,8 @@ pub(super) struct KeyRestore<'a> {
     bytes: usize,
     /// The files that go back once their contents are here.
     files: Vec<(BTreeSet<SavedContent>, SavedKey)>,
-    /// The contents of the merged files, each with one of its files.
-    pub(super) contents: BTreeMap<SavedContent, Key>,
+    /// The contents of the merged files, each with its files.
+    pub(super) contents: BTreeMap<SavedContent, BTreeSet<Key>>,
     /// The contents that neither the backup nor the mesh has.
     pub(super) absent: BTreeSet<SavedContent>,
 }
@@ -131,7 +131,8 @@ impl<'a> KeyRestore<'a> {
             present => present?.0.shows_value(),
         };
         if is_kept {
-            self.contents.insert(content, state.key.clone());
+            let files = self.contents.entry(content).or_default();
+            files.insert(state.key.clone());
         }
         Ok(is_kept)
     }
@@ -291,8 +292,10 @@ impl<'a> KeyRestore<'a> {
         }
         let has_changed = imported.has_changed && self.mode != RestoreMode::DryRun;
         let contents: BTreeSet<_> = contents_of(state).into_iter().collect();
-        self.contents
-            .extend(contents.iter().map(|it| (*it, key.clone())));
+        for content in &contents {
+            let files = self.contents.entry(*content).or_default();
+            files.insert(key.clone());
+        }
         // No member of another mesh can use the saved rights on a bounded counter.
         let needs_rights =
             !self.is_same_mesh && self.mode == RestoreMode::GoBack && imported.has_rights;

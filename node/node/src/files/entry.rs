@@ -2,6 +2,7 @@
 #![allow(missing_docs, clippy::missing_errors_doc, reason = "internal")]
 #![allow(clippy::missing_panics_doc, reason = "internal")]
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -466,9 +467,8 @@ impl FileEntry {
         }
 
         let mut written = written?.ok_or(FileError::Changed)?;
-        let awaits_copy = self.options.level == Level::Auto && written.acknowledged > 0;
-        if let Some(id) = stored.filter(|_| awaits_copy)
-            && Box::pin(stays_alone(&self.mesh, &self.contents()?, id)).await
+        if let Some(id) = stored.filter(|_| written.acknowledged > 0)
+            && Box::pin(stays_alone(&self.mesh, &self.contents()?, id, self.options)).await
         {
             written.acknowledged = 0;
         }
@@ -562,9 +562,12 @@ impl FileEntry {
         let key = self.key.clone();
         let keeps_mode = self.keeps_mode;
         let change = move |draft: &mut Draft<'_>| {
-            let value = file.clone().map(|mut file| {
+            let value = file.as_ref().map(|file| {
+                let mut file = Cow::Borrowed(file);
                 if keeps_mode {
-                    file.properties.extend(mode_of(&key, draft.object()));
+                    for mode in mode_of(&key, draft.object()) {
+                        file.to_mut().properties.push(mode);
+                    }
                 }
                 file.encode(&key)
             });

@@ -91,7 +91,9 @@ pub async fn rewind_of(mesh: &Mesh, key: &Key, at_ms: u64) -> Result<RewindFindi
     } else {
         Vec::new()
     };
-    if is_old && later.is_empty() || present.shows_value() && !is_file {
+    // An old version may have lost a concurrent one since, for example by an earlier rewind.
+    let is_untouched = is_old && later.is_empty() && !has_replaced_writer(&present);
+    if is_untouched || present.shows_value() && !is_file {
         return Ok(RewindFinding::certain(FileRewind::Stays, Vec::new()));
     }
 
@@ -103,7 +105,12 @@ pub async fn rewind_of(mesh: &Mesh, key: &Key, at_ms: u64) -> Result<RewindFindi
         if version.until_ms > at_ms && later_contents(key, state, at_ms).is_empty()
             && !live_dots(state).common(&live_dots(&present)).is_empty());
     if is_old && !is_exact {
-        return Ok(RewindFinding::certain(FileRewind::Resolve, later));
+        let change = if later.is_empty() {
+            FileRewind::Stays
+        } else {
+            FileRewind::Resolve
+        };
+        return Ok(RewindFinding::certain(change, later));
     }
 
     let change = match &past {
@@ -211,8 +218,12 @@ impl Mesh {
 /// Whether an earlier version may exist that no replica shows. The state names a write that never
 /// arrived, or a replaced write of another node, or the earlier version has expired.
 fn may_have_predecessor(state: &Object) -> bool {
-    let has_replaced_writer = state.version().replicas().len() > live_dots(state).replicas().len();
-    has_replaced_writer || !state.removed().is_empty() || state.expires_ms().is_some()
+    has_replaced_writer(state) || !state.removed().is_empty() || state.expires_ms().is_some()
+}
+
+/// Whether some node has written to a state, and none of its versions is left.
+fn has_replaced_writer(state: &Object) -> bool {
+    state.version().replicas().len() > live_dots(state).replicas().len()
 }
 
 /// Returns the hashes that only the versions after a time have in a state.

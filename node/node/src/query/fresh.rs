@@ -16,6 +16,7 @@ use super::answer::{RowSet, ViewAge};
 use super::error::QueryError;
 use super::local::{LocalView, ViewProgress, ViewStage, until};
 use super::reader::ViewQuery;
+use crate::keys::resume::is_stale_server;
 use crate::mesh::Mesh;
 use crate::mesh::session::SeenVersion;
 
@@ -62,10 +63,11 @@ impl LocalView {
                 let day_ms = i64::try_from(node.day_ms).unwrap_or(i64::MAX);
                 if let Some(mut rows) = self.read(query, day_ms, deadline).await? {
                     let mirror = node.mirror.unwrap_or_default();
+                    let is_cut_off = is_stale_server(mesh, &Prefix::whole(&self.namespace)).await;
                     rows.age = ViewAge {
                         node: mesh.id().to_string(),
                         missing: mirror.missing,
-                        stale: mirror.outdated > 0,
+                        stale: mirror.outdated > 0 || is_cut_off,
                         ..rows.age
                     };
                     return Ok(rows);

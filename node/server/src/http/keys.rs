@@ -78,7 +78,8 @@ pub(super) async fn update(
     fields: JsonBody,
 ) -> JsonResult<Acknowledged> {
     let content_type = headers.get(header::CONTENT_TYPE);
-    let is_declared = content_type.is_some_and(|it| it.as_bytes().starts_with(MERGE_PATCH));
+    let media_type = content_type.and_then(|it| it.as_bytes().get(..MERGE_PATCH.len()));
+    let is_declared = media_type.is_some_and(|it| it.eq_ignore_ascii_case(MERGE_PATCH));
     let merge = query.merge.or(is_declared.then_some(1));
 
     let update = match is_one("merge", merge)? {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::Extension;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use meshwork_crdt::CausalContext;
 use meshwork_membership::NodeId;
 use meshwork_net::{NetStats, RefuseReason};
 use meshwork_node::internals::access::Access;
@@ -14,8 +15,9 @@ use meshwork_node::internals::admin::{
 use meshwork_node::internals::backup::{archive_statuses, loss_answers};
 use meshwork_node::internals::fleet::bind_ticket;
 use meshwork_node::internals::mesh::unsafe_contents;
-use meshwork_node::{RoomReport, TicketTerms};
+use meshwork_node::{Options, RequestError, RoomReport, TicketTerms};
 use meshwork_protocol::Status;
+use meshwork_sync::{Key, Level, ReadError};
 use serde::Deserialize;
 
 use super::fleet::{append_grants, gateways};
@@ -29,6 +31,8 @@ use crate::answers::Done;
 use crate::answers::node::{
     InviteAnswer, LinkRates, Liveness, NetTraffic, NodeLeft, NodeReport, NodeStays, Readiness,
 };
+
+const QUORUM_ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 
 pub(super) async fn health() -> Json<Liveness> {
     let status = "ok".to_owned();
@@ -89,7 +93,8 @@ async fn has_service(
             // A node that has just started may still believe that all members run.
             let has_members = status.is_some_and(|it| !it.seeks_members && !it.isolated);
             let replicas = door.mesh.availability().await;
-            Ok(has_members && replicas.is_some_and(|it| it.partitions_without_quorum == 0))
+            let has_replicas = replicas.is_some_and(|it| it.partitions_without_quorum == 0);
+            Ok(has_members && has_replicas && !is_quorum_silent(door).await?)
         }
         "strong" => Ok(status.is_some_and(|it| it.strong.majority == Some(true))),
         _ => Err(DoorFailure::bad(
@@ -97,6 +102,23 @@ async fn has_service(
             "`need` takes `quorum`, `strong` or `quorum,strong`",
         )),
     }
+}
+
+/// Whether a read at `quorum` gets no answer. The failure detector needs far longer to find that out.
+async fn is_quorum_silent(door: &Door) -> Result<bool, DoorFailure> {
+    let key = Key::parse("meshwork.answers/ready")?;
+    let options = Options {
+        timeout: QUORUM_ANSWERS_WITHIN,
+        ..Options::level(Level::Quorum)
+    };
+
+    let read = door.mesh.read(&key, CausalContext::new(), options).await;
+    Ok(matches!(
+        read,
+        Err(RequestError::Refused(
+            ReadError::Timeout { .. } | ReadError::Unavailable { .. }
+        ))
+    ))
 }
 
 /// Earlier releases have ignored all parameters, so unknown ones still are.

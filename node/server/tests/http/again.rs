@@ -244,7 +244,7 @@ async fn the_type_of_a_merge_patch_keeps_the_other_inner_fields() {
     let home = Home::open().await;
     home.put("/v1/keys/notes/a", r#"{"o":{"x":1,"y":2}}"#).await;
 
-    let headers = "Content-Length: 13\r\nContent-Type: application/merge-patch+json\r\n";
+    let headers = "Content-Length: 13\r\nContent-Type: application/Merge-Patch+JSON\r\n";
     let head = home.head("PATCH", "/v1/keys/notes/a", headers);
     client::raw(home.http.address(), &head, br#"{"o":{"x":5}}"#)
         .await
