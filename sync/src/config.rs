@@ -65,7 +65,7 @@ pub struct Config {
     pub copies_bytes_max: usize,
     /// Disk space in bytes for the superseded states of keys, which can be restored. The oldest
     /// states are deleted first, overwritten ones before deleted ones. A state that is longer than
-    /// a quarter of this limit is not kept. 0 disables the history. Default 256 MiB.
+    /// 64 MiB, or than a quarter of this limit, is not kept. 0 disables the history. Default 4 GiB.
     pub history_bytes_max: u64,
     /// Maximum number of requests in progress. Further requests are refused as busy. Default
     /// 16,384.
@@ -93,7 +93,7 @@ impl Default for Config {
             drift_max: Duration::from_secs(60),
             stray_idle: Duration::from_secs(600),
             copies_bytes_max: 64 << 20,
-            history_bytes_max: 256 << 20,
+            history_bytes_max: 4 << 30,
             requests_max: 16_384,
             watches_per_peer_max: 64,
         }

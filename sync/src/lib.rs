@@ -196,7 +196,7 @@ pub mod internals {
     pub use crate::replication::rollback::{
         hear_archive, hear_saved_dot, is_durable, note_reused_dots,
     };
-    pub use crate::replication::watches::reported_since;
+    pub use crate::replication::watches::{changed_here, reported_since};
     pub use crate::store::memory::MemoryStore;
     pub use crate::violation::{WriteCheck, violation};
     pub use crate::writer_verdict::WriterVerdict;

@@ -99,14 +99,23 @@ pub mod fleet {
 }
 
 pub mod holders {
+    pub use crate::copies::census::{CopyTotals, copy_totals, loss_without};
+    pub use crate::copies::finding::{
+        CopyEvidence, FoundCopies, find_copies, withdraw_folder_copy,
+    };
+    pub use crate::copies::map::{COPIES, HolderMap, HolderSeat, MapChange};
+    pub use crate::copies::record::{LocationChange, change_locations};
+    pub use crate::copies::verdict::{ContentCopies, CopyState};
     pub use crate::holders::ledger::{CacheNote, RoomLedger};
-    pub use crate::holders::map::{COPIES, HolderMap, HolderSeat, MapChange};
     pub use crate::holders::need::{ReadReferences, may_need, read_references, retire};
     pub use crate::holders::plan::{
-        CareResult, ContentNeed, HeldPart, HolderAim, HolderOutput, HolderPlan,
+        CareResult, CareVerdict, ContentNeed, HeldPart, HolderAim, HolderOutput, HolderPlan,
+        NeededContent, OwnCopies, OwnDuty,
     };
     pub use crate::holders::providers::file_providers;
     pub use crate::holders::space::SpaceLimits;
+    pub use crate::mesh::loss::FileLoss;
+    pub use crate::transfer::record::{ContentRecord, CopyKind, CopyLocation};
     pub use crate::transfer::{Admission, Newcomer};
 }
 
@@ -130,14 +139,15 @@ pub mod linked {
 
 pub mod mesh {
     pub use crate::driver::lifetimes::EndedLifetimes;
+    pub use crate::mesh::handover::{LastCopies, StaysMember};
     pub use crate::mesh::serving::{
-        ClaimsStatus, NodeStalls, OtherMembers, UndeliveredKeys, claims_status, client_limits,
+        ClaimsStatus, NodeStalls, UndeliveredKeys, claims_status, client_limits,
         compare_with_servers, copies_least, data_files, derive_key, export_span, exports_spans,
         file_contents, grants_of_member, has_ended_lifetime, has_writes, is_encrypted,
-        member_names, mirror_for, node_span, node_stalls, other_members, responds, set_user,
-        store_failure, undelivered_keys, unsafe_contents, unused_name, user_of, wake_link,
+        is_only_member, member_names, mirror_for, node_span, node_stalls, responds, set_user,
+        store_failure, undelivered_keys, unsafe_contents, unused_name, user_of,
     };
-    pub use crate::mesh::{Departure, depart, placed, recall_documents};
+    pub use crate::mesh::{Departure, depart, placed, recall_documents, remove_dead_member};
 }
 
 pub mod planted {
@@ -222,11 +232,12 @@ pub mod strong {
 
 pub mod transfer {
     pub use crate::transfer::SpaceGrant;
-    pub use crate::transfer::figures::DeletedContent;
-    pub use crate::transfer::loans::{ContentArrival, ContentLender, ContentLoans, LENT_BYTES_MAX};
+    pub use crate::transfer::figures::{DeletedContent, UnsafeContents};
+    pub use crate::transfer::loans::{
+        ContentArrival, ContentLender, ContentLoans, FolderForm, LENT_BYTES_MAX, OpeningFolder,
+    };
     pub use crate::transfer::message::{KeepAnswer, KeepWish, WrittenReference};
     pub use crate::transfer::offers::FolderOffer;
-    pub use crate::transfer::safety::UnsafeContents;
     pub use crate::transfer::traffic::ContentTraffic;
     pub use crate::transfer::{Admission, ContentPlaces, Contents, Newcomer};
 }

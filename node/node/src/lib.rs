@@ -17,6 +17,7 @@ mod admin;
 mod backup;
 pub mod claims;
 pub mod config;
+mod copies;
 mod driver;
 pub mod encryption;
 pub mod errors;

@@ -15,4 +15,5 @@ pub use crate::stall::{disk_wait, silent_members, stalled_members};
 pub use crate::takeover::{SavedMember, SavedMembers, Takeover};
 pub use crate::tiers::{TierSurvey, publish_tier, set_tier, survey_tiers, tier_of};
 pub use crate::voter_fields::is_strong_crowded;
+pub use crate::writer::WRITER_FIELD;
 pub use crate::zones::{RemoveZones, ZoneBacklog, ZoneLoss, ZoneRisk, content_copies};

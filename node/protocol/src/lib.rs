@@ -58,7 +58,7 @@ pub use lineage::Standing;
 pub use links::LinkConfig;
 pub use members::ShutOutMember;
 pub use node::{Node, NodeSetup, OpenNode, Output, RejectFrame};
-pub use room::{MemberRoom, RoomOffer, RoomSurvey, StoreOwner};
+pub use room::{MemberRoom, PublishedStore, RoomOffer, RoomSurvey, StoreOwner};
 pub use servers::SetRole;
 pub use status::{
     FilesStatus, FindMember, GatheredStatus, HAND_OVER_TIMEOUT, LinkStatus, MemberStatus, Status,

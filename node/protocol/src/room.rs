@@ -15,14 +15,24 @@ use super::writer::has_replica;
 
 /// The room of a member for the content of files, as it publishes it.
 ///
-/// Its text is the room in MiB, followed by `full` if it can take no more. Later releases may add
-/// further words.
+/// Its text is the room in MiB, followed by `full` if it can take no more, and by the id of its store
+/// of contents. Later releases may add further words.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemberRoom {
     /// The space for all contents together, in MiB: 0 or a power of two.
     pub mib: u64,
     /// Whether it can take no more contents.
     pub is_full: bool,
+    /// Absent for a member of 0.4.0.
+    pub store: Option<PublishedStore>,
+}
+
+/// The store of contents on a member. The location of a copy counts only while a member publishes its id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PublishedStore {
+    pub id: u64,
+    /// Whether the member has recorded the locations of the copies that it had when it drew the id.
+    pub is_recorded: bool,
 }
 
 /// A member that can look after the content of files.
@@ -40,6 +50,8 @@ pub struct RoomOffer {
 pub struct RoomSurvey {
     /// The members with an offer, including this node.
     pub offers: Vec<RoomOffer>,
+    /// The members that may hold contents, and have not published their room since their start.
+    pub starting: BTreeSet<NodeId>,
     pub servers: BTreeSet<NodeId>,
     pub is_on_battery: bool,
 }
@@ -56,13 +68,22 @@ pub enum StoreOwner {
 }
 
 const FULL: &str = "full";
+/// The signs before the id of a store that is recorded, and of one that is not yet.
+const RECORDED: char = '#';
+const UNRECORDED: char = '?';
 
 impl fmt::Display for MemberRoom {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.is_full {
-            true => write!(f, "{} {FULL}", self.mib),
-            false => write!(f, "{}", self.mib),
+        write!(f, "{}", self.mib)?;
+        if self.is_full {
+            write!(f, " {FULL}")?;
         }
+
+        let Some(PublishedStore { id, is_recorded }) = self.store else {
+            return Ok(());
+        };
+        let sign = if is_recorded { RECORDED } else { UNRECORDED };
+        write!(f, " {sign}{id:x}")
     }
 }
 
@@ -71,8 +92,21 @@ impl MemberRoom {
     pub(super) fn of(meta: &Meta) -> Option<Self> {
         let mut words = meta.field(Meta::ROOM)?.split_whitespace();
         let mib = words.next()?.parse().ok()?;
-        let is_full = words.any(|word| word == FULL);
-        Some(Self { mib, is_full })
+        Some(Self {
+            mib,
+            is_full: words.clone().any(|word| word == FULL),
+            store: words.find_map(PublishedStore::parse),
+        })
+    }
+}
+
+impl PublishedStore {
+    fn parse(word: &str) -> Option<Self> {
+        let digits = word.strip_prefix([RECORDED, UNRECORDED])?;
+        Some(Self {
+            id: u64::from_str_radix(digits, 16).ok()?,
+            is_recorded: word.starts_with(RECORDED),
+        })
     }
 }
 
@@ -96,7 +130,10 @@ impl Node {
     pub fn survey_room(&self, now: Time) -> RoomSurvey {
         let members = self.all_members();
         let members = members.filter(|it| it.state != State::Left && !self.is_removed(it.id));
-        let full = members.filter(|member| self.grants_of(member.id).is_none());
+        let full = Vec::from_iter(members.filter(|member| self.grants_of(member.id).is_none()));
+        let is_starting = |it: &&&Member| {
+            it.meta.roles & roles::STORAGE != 0 && MemberRoom::of(&it.meta).is_none()
+        };
         let offer = |member: &Member| {
             let mut room = MemberRoom::of(&member.meta)?;
             room.is_full |= is_stalled(&member.meta);
@@ -109,7 +146,8 @@ impl Node {
             })
         };
         RoomSurvey {
-            offers: full.filter_map(offer).collect(),
+            offers: full.iter().copied().filter_map(offer).collect(),
+            starting: full.iter().filter(is_starting).map(|it| it.id).collect(),
             servers: self.all_servers(),
             is_on_battery: uses_battery(self.membership.me()),
         }
@@ -141,9 +179,18 @@ mod tests {
             meta.set_field(Meta::ROOM, said).unwrap();
             MemberRoom::of(&meta)
         };
-        for room in [(0, false), (65_536, false), (1_024, true)] {
-            let (mib, is_full) = room;
-            let room = MemberRoom { mib, is_full };
+        let store = |is_recorded| Some(PublishedStore { id: 9, is_recorded });
+        let rooms = [
+            (0, false, store(true)),
+            (65_536, false, None),
+            (1_024, true, store(false)),
+        ];
+        for (mib, is_full, store) in rooms {
+            let room = MemberRoom {
+                mib,
+                is_full,
+                store,
+            };
             assert_eq!(read(&room.to_string()), Some(room));
         }
         assert_eq!(read("512 later").unwrap().mib, 512);

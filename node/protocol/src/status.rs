@@ -117,6 +117,12 @@ pub struct MemberStatus {
 }
 
 impl MemberStatus {
+    /// Whether it has been down for three days. A report advises no removal of a member that only sleeps.
+    #[must_use]
+    pub fn may_be_gone(&self) -> bool {
+        self.state == "down" && self.for_seconds >= 3 * 24 * 3_600
+    }
+
     /// Whether it is another member, and has neither left nor been removed.
     fn belongs_to_others(&self) -> bool {
         !self.me && !matches!(self.state, "left" | "removed")

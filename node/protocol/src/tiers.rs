@@ -19,6 +19,8 @@ pub struct TierSurvey {
     /// The members that run a release without tiers. The mesh places contents as that release does
     /// until they are upgraded.
     pub older: BTreeSet<NodeId>,
+    /// Whether some member runs a release that counts no file in a synced folder as a copy.
+    pub ignores_folders: bool,
 }
 
 /// The field of a member's metadata, and its value for a cold member.
@@ -58,6 +60,7 @@ pub fn survey_tiers(node: &Node) -> TierSurvey {
         if member.meta.protocol() < Some(Terms::V7) {
             survey.older.insert(member.id);
         }
+        survey.ignores_folders |= member.meta.protocol() < Some(Terms::V8);
     }
     survey
 }

@@ -6,7 +6,8 @@ use meshwork_membership::{Member, Time};
 
 use super::node::Node;
 
-pub(super) const WRITER_FIELD: &str = "writer";
+/// The field of a member's metadata with this id.
+pub const WRITER_FIELD: &str = "writer";
 
 impl Node {
     pub(super) fn watch_for_rollbacks(&mut self, now: Time, seed: u64) {

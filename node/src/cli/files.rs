@@ -70,7 +70,7 @@ pub(crate) struct FilesLsArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-`meshwork undelete` restores a deleted file for a week.
+`meshwork undelete` restores a deleted file for 30 days.
 
 Examples:
   meshwork files rm photos/holiday.mp4

@@ -15,7 +15,8 @@ use super::client::{NodeClient, WithJson};
 use super::exit::{Exit, Failure};
 use super::history::moment;
 use super::output::{self, counted, one_line};
-use super::synced_folder::{self, SyncedPath};
+use super::synced_folder;
+use super::synced_path::{self, SyncedPath};
 use super::{confirm, undelete};
 
 #[derive(Debug, Args)]
@@ -65,11 +66,11 @@ const HISTORY_UNCONFIRMED: &str = "a replica cannot confirm that its history is 
 it is offline, is being backfilled, or runs a release before 0.5.0";
 
 pub(super) fn run(door: &NodeClient, args: &RewindArgs) -> Result<(), Failure> {
-    let place = synced_folder::locate(door, &args.path)?;
+    let place = synced_path::locate(door, &args.path)?;
     synced_folder::send_edits(door, &place, Instant::now() + SETTLES_WITHIN)?;
 
     // The scan may have found deletions that wait for a confirmation. The mesh still has these files.
-    let place = synced_folder::locate(door, &args.path)?;
+    let place = synced_path::locate(door, &args.path)?;
     let unconfirmed = place.folder.deleted.as_ref().map_or(0, |it| it.count);
     let unconfirmed = usize::try_from(unconfirmed).unwrap_or_default();
 
@@ -157,7 +158,7 @@ fn conclude(kept: &[UnrewoundFile], gaps: &[String], place: &SyncedPath) -> Resu
 
 fn tell_unchanged(args: &RewindArgs) -> Result<(), Failure> {
     let time = moment(args.to);
-    if !synced_folder::is_shown(&args.path) {
+    if !synced_path::is_shown(&args.path) {
         let message = format!("{} exists neither now nor at {time}", args.path.display());
         return Err(Failure::new(Exit::NotFound, message).hint("check the path and the time"));
     }
@@ -201,7 +202,7 @@ fn undo_deletions(door: &NodeClient, place: &SyncedPath) -> Result<(), Failure> 
 
     let path = Path::new(&place.folder.folder);
     match undone {
-        Err(failure) if synced_folder::locate(door, path)?.folder.deleted.is_some() => Err(failure),
+        Err(failure) if synced_path::locate(door, path)?.folder.deleted.is_some() => Err(failure),
         Ok(_) | Err(_) => Ok(()),
     }
 }

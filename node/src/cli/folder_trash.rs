@@ -13,7 +13,7 @@ use serde_json::json;
 use super::confirm::{self, PlannedLoss};
 use super::exit::{Exit, Failure};
 use super::output::{self, counted, one_line};
-use super::synced_folder::absolute;
+use super::synced_path::absolute;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

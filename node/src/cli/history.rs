@@ -27,7 +27,7 @@ use super::{output, show};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Deleted and overwritten values are kept for a week by the replicas of their key; to change that, \
+Deleted and overwritten values are kept for 30 days by the replicas of their key; to change that, \
 use `meshwork namespace set notes --history 30d`. The last ten versions of a file stay, and the \
 state before the latest overwrite of any other value. Older ones are thinned out. A set, list, map, counter or document that is edited is \
 kept once an hour. `meshwork undelete` restores them.

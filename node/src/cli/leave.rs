@@ -19,8 +19,9 @@ use super::{confirm, output, span};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The node gives its keys and files to the other members, lets another node vote in its place, says \
-goodbye and stops. Until then Ctrl-C cancels, and the node stays a member. If the time runs out first, the \
-remaining data stays in the data folder, and the exit code is 5. Cold storage stays a member while it has the only copy of a file. The command asks for \
+goodbye and stops. Until then Ctrl-C cancels, and the node stays a member. The node also stays, and names \
+the files, while it has the only copy of some. If the time for the keys runs out, these stay in the data \
+folder, and the exit code is 5. The command asks for \
 confirmation, so a script needs --yes. To stop a node for a while, press Ctrl-C where `meshwork up` runs.
 
 Examples:
@@ -33,6 +34,9 @@ pub(crate) struct LeaveArgs {
     /// Leave without asking for confirmation
     #[arg(long, short)]
     yes: bool,
+    /// Leave even if no other member has taken some files
+    #[arg(long)]
+    accept_loss: bool,
     /// Print whether all data was handed over, as JSON
     #[arg(long)]
     json: bool,
@@ -50,7 +54,7 @@ pub(super) enum Heirs {
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const COLD_PATIENCE: Duration = Duration::from_hours(24);
-const COLD_STAYS: &str = "cold storage stays until other members have all its files: add a machine with room (`meshwork join --cold`), and repeat this command. `--patience 0s` leaves without the files";
+const STAYS: &str = "start or add a machine with room, such as by `meshwork join --cold`, and repeat this command, perhaps with a longer --patience. --accept-loss leaves without these files";
 
 pub(crate) fn run(folder: &Path, args: &LeaveArgs) -> Result<(), Failure> {
     let door = NodeClient::open(folder)?;
@@ -79,11 +83,11 @@ pub(crate) fn run(folder: &Path, args: &LeaveArgs) -> Result<(), Failure> {
         output::person("handing data over to other members; Ctrl-C cancels");
     }
     stay_when_asked(folder)?;
-    let body = json!({"patience_s": patience.as_secs()});
+    let body = json!({"patience_s": patience.as_secs(), "accept_loss": args.accept_loss});
     let path = ApiPath::from("leave").patient(patience);
-    let explain = |failure: Failure| match is_cold {
-        true => failure.hint(COLD_STAYS),
-        false => failure,
+    let explain = |failure: Failure| match failure.code.as_deref() {
+        Some("last_copies") => failure.hint(STAYS),
+        _ => failure,
     };
     let answer: WithJson<NodeLeft> = door.post(path, &body).map_err(explain)?;
     let handed_over = answer.handed_over;

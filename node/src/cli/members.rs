@@ -127,9 +127,9 @@ it still runs, and no longer accept certificates that it issues. The remaining m
 data among themselves. To take the machine back with its stored data, run `meshwork invite` here \
 and `meshwork join TICKET` there.
 
-Do not remove a member that is only switched off: it catches up by itself when it returns. A \
-running member may have data that no other member has. To save it, run `meshwork leave` there, or \
-add --force here. Any member can remove others, unless it is limited itself.
+Do not remove a member that is only switched off: it catches up by itself when it returns. The \
+command names the files that no other member has, before it asks. To save the data of a running \
+member, run `meshwork leave` there. --force here saves only its keys. Any member can remove others, unless it is limited itself.
 
 With --zone, the remaining zones take over from a lost site. All members of the named zones must be \
 down. The command shows the losses before it asks, and can be repeated.
@@ -259,6 +259,15 @@ fn remove_members(door: &NodeClient, args: &RemoveArgs) -> Result<(), Failure> {
     if let Some(loss) = loss(door, node) {
         output::note(format_args!("Without {}, {loss}.", output::one_line(node)));
     }
+    let preview = json!({"member": node, "at_once": true, "dry_run": true});
+    let path = ApiPath::from("members/remove").patient(PREVIEW_WITHIN);
+    let lost_files = door
+        .post(path, &preview)
+        .ok()
+        .and_then(|it: MemberRemoved| it.lost_files);
+    if let Some(loss) = &lost_files {
+        output::note(output::one_line(&format!("Without {node}, {loss}.")));
+    }
     if let Ok(report) = door.get("status") {
         super::losses::warn_of_removal(&report, node);
     }
@@ -270,9 +279,11 @@ fn remove_members(door: &NodeClient, args: &RemoveArgs) -> Result<(), Failure> {
         "member": node,
         "force": args.force,
         "at_once": true,
+        // The consent covers no loss that the preview has not shown.
+        "accept_loss": lost_files.is_some(),
         "patience_s": args.patience.as_secs(),
     });
-    let path = ApiPath::from("members/remove").patient(args.patience);
+    let path = ApiPath::from("members/remove").patient(args.patience + PREVIEW_WITHIN);
     let removed: WithJson<MemberRemoved> = door
         .post(path, &body)
         .map_err(|failure| explain(failure, node))?;
@@ -282,6 +293,9 @@ fn remove_members(door: &NodeClient, args: &RemoveArgs) -> Result<(), Failure> {
     let data = match removed.lost_partitions {
         0 if removed.was_sole_server => {
             format!("This server may have had the only copy of some writes. {BACK}")
+        }
+        0 if removed.lost_files.is_some() => {
+            format!("Some files may have lost their last copy. {BACK}")
         }
         0 => COPIED.to_owned(),
         lost => format!("{} have lost their last replica. {BACK}", partitions(lost)),
@@ -293,6 +307,8 @@ fn remove_members(door: &NodeClient, args: &RemoveArgs) -> Result<(), Failure> {
     ))
 }
 
+/// The time in which the replicas total the copies of all files, and name some.
+const PREVIEW_WITHIN: Duration = Duration::from_mins(1);
 const COPIED: &str =
     "The other members copy its data among themselves; `meshwork status` shows the progress.";
 const BACK: &str =

@@ -104,6 +104,7 @@ pub(crate) mod strong_backup;
 mod strong_recover;
 mod strong_sequences;
 pub(crate) mod synced_folder;
+mod synced_path;
 mod tickets;
 pub(crate) mod token;
 pub(crate) mod txn;

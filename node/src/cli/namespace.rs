@@ -142,7 +142,7 @@ pub(crate) struct NamespaceSetArgs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct HistoryTime(Option<u64>);
 
-const USUAL_HISTORY_MS: u64 = 7 * 24 * 3_600_000;
+const USUAL_HISTORY_MS: u64 = 30 * 24 * 3_600_000;
 
 fn history(text: &str) -> Result<HistoryTime, String> {
     let time = match text {

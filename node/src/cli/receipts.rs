@@ -5,10 +5,12 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use indicatif::HumanBytes;
-use meshwork::internals::doors::answers::files::{FileProviders, FileTier};
+use meshwork::internals::doors::answers::files::{FileCopies, FileProviders, FileTier};
 use meshwork::internals::doors::answers::members::{DeliveryStatus, ReplicaState};
 use meshwork::internals::doors::answers::vectors::KeyCopies;
 use meshwork_sync::Key;
+
+use meshwork_node::internals::holders::CopyState;
 
 use super::api_path::ApiPath;
 use super::client::{NodeClient, WithJson};
@@ -162,6 +164,25 @@ fn state(member: &ReplicaState) -> String {
     }
 }
 
+/// Names the state of the copies of a file, and their holders.
+fn copies_line(copies: &FileCopies) -> String {
+    let state = match copies.state {
+        CopyState::Safe => "safe",
+        CopyState::Short => "too few",
+        CopyState::Lost => "LOST",
+        CopyState::Unknown => "unknown",
+    };
+    if copies.holders.is_empty() {
+        return format!("copies: {state}");
+    }
+
+    let holders = copies.holders.iter().map(|it| {
+        let place = if it.in_folder { " (synced folder)" } else { "" };
+        format!("{}{place}", output::one_line(&it.name))
+    });
+    format!("copies: {state}, on {}", Vec::from_iter(holders).join(", "))
+}
+
 /// Names the tier of a file, and the members with its content.
 fn tier_line(content: &FileTier) -> String {
     let copies = content.copies.iter();
@@ -237,6 +258,9 @@ pub(crate) fn locate(folder: &Path, args: &WhereArgs) -> Result<(), Failure> {
         ]);
     }
     output::line(output::spaced(table))?;
+    if let Some(file_copies) = &copies.file_copies {
+        output::line(copies_line(file_copies))?;
+    }
     if let Some(content) = &copies.content {
         output::line(tier_line(content))?;
     }

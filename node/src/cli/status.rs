@@ -324,9 +324,16 @@ fn backfill(status: &Status) -> Result<(), Failure> {
     let members = status.members.iter();
     for member in members.filter(|member| member.state == "down" && member.holds_up > 0) {
         let (waiting, name) = (member.holds_up, output::one_line(&member.name));
+        let advice = if member.may_be_gone() {
+            format!(
+                ". If it is gone for good: `meshwork members remove {}`",
+                shell_word(&member.name)
+            )
+        } else {
+            String::new()
+        };
         output::line(format_args!(
-            "{waiting} of them wait for {name}, which is down. If it is gone for good: `meshwork members remove {}`",
-            shell_word(&member.name)
+            "{waiting} of them wait for {name}, which is down{advice}"
         ))?;
     }
     Ok(())

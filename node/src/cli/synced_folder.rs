@@ -1,6 +1,5 @@
 //! `meshwork folder`: folders that stay in sync with files in the mesh.
 
-use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -8,19 +7,21 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use indicatif::HumanBytes;
 use meshwork::ByteSize;
+use meshwork::internals::doors::answers::files::FilesPage;
 use meshwork::internals::doors::answers::folders::{
     FolderStatus, OldFiles, SyncState, SyncedFolderList,
 };
-use meshwork_folder::{FolderPath, IGNORE_FILE, placeholder_of};
+use meshwork_folder::IGNORE_FILE;
 use serde_json::{Value, json};
 
+use super::api_path::ApiPath;
 use super::client::{NodeClient, WithJson};
 use super::exit::{Exit, Failure};
 use super::folder_rewind::{self, RewindArgs};
 use super::folder_trash::{self, RestoreFilesArgs, TrashArgs};
 use super::output::{self, counted, one_line};
+use super::synced_path::{SyncedPath, absolute, is_shown, locate_among, resolved, text};
 use super::{progress, span};
-use meshwork::internals::platform;
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
@@ -99,6 +100,12 @@ pub(crate) struct FolderSyncArgs {
     /// The space for files with content; those unused for longest become placeholders
     #[arg(long, requires = "on_demand", value_name = "SIZE")]
     quota: Option<ByteSize>,
+    /// Leave all other subfolders out on this machine; can be repeated
+    #[arg(long, value_name = "SUBFOLDER")]
+    only: Vec<String>,
+    /// Leave this subfolder out on this machine; its files stay in the mesh; can be repeated
+    #[arg(long, value_name = "SUBFOLDER")]
+    without: Vec<String>,
     #[command(flatten)]
     patience: SyncPatience,
 }
@@ -145,14 +152,6 @@ pub(crate) struct FolderFilesArgs {
     patience: SyncPatience,
 }
 
-/// A path in a synced folder.
-#[derive(Debug)]
-pub(super) struct SyncedPath {
-    pub(super) folder: FolderStatus,
-    /// The rest of the path, with slashes. It is empty for the folder itself.
-    pub(super) name: String,
-}
-
 const RESTORE_NOTICED: &str = "a backup was restored here: its outdated files are in the trash";
 const RESTORE_ADVICE: &str = "to go back on all machines, run `meshwork folder rewind`, or copy the files back without .meshwork";
 
@@ -185,8 +184,14 @@ fn sync(door: &NodeClient, args: &FolderSyncArgs) -> Result<(), Failure> {
         "target": args.target,
         "on_demand": args.on_demand,
         "quota_bytes": args.quota.map(|ByteSize(bytes)| bytes),
+        "only": args.only,
+        "without": args.without,
     });
     let synced: FolderStatus = door.post("folders", &new)?;
+    for subfolder in args.only.iter().chain(&args.without) {
+        warn_if_unknown(door, &synced, subfolder);
+    }
+
     match args.patience.wait {
         Some(wait) => wait_for(door, &synced.folder, wait),
         None => {
@@ -195,6 +200,25 @@ fn sync(door: &NodeClient, args: &FolderSyncArgs) -> Result<(), Failure> {
             ));
             Ok(())
         }
+    }
+}
+
+/// Warns of a subfolder that may be mistyped. A user may also choose one that does not exist yet.
+fn warn_if_unknown(door: &NodeClient, folder: &FolderStatus, subfolder: &str) {
+    let name = subfolder.trim_start_matches("./").trim_end_matches('/');
+    let prefix = format!("{}{name}/", folder.target);
+    let first = ApiPath::from("files")
+        .with("prefix", prefix.as_bytes())
+        .with("limit", "1");
+    let lacks_files = door
+        .get(first)
+        .is_ok_and(|it: FilesPage| it.files.is_empty() && !it.stale);
+
+    if lacks_files && !Path::new(&folder.folder).join(name).is_dir() {
+        output::note(format_args!(
+            "# there is no subfolder {name} in {} yet",
+            folder.target
+        ));
     }
 }
 
@@ -212,7 +236,8 @@ fn show(door: &NodeClient, args: &FolderFilesArgs, change: &str) -> Result<(), F
     let mut changed = Vec::new();
     for file in &args.files {
         let SyncedPath { folder, name } = locate_among(&folders, file)?;
-        let (folder, file) = (folder.folder, resolved(&absolute(file)?));
+        let folder = folder.folder;
+        let file = Path::new(&folder).join(&name);
         if !is_shown(&file) {
             let message = format!("there is no file {}", file.display());
             return Err(Failure::new(Exit::NotFound, message));
@@ -231,27 +256,6 @@ fn show(door: &NodeClient, args: &FolderFilesArgs, change: &str) -> Result<(), F
     }
 }
 
-/// Finds the synced folder that contains a path.
-pub(super) fn locate(door: &NodeClient, path: &Path) -> Result<SyncedPath, Failure> {
-    let SyncedFolderList { folders } = door.get("folders")?;
-    locate_among(&folders, path)
-}
-
-fn locate_among(folders: &[FolderStatus], path: &Path) -> Result<SyncedPath, Failure> {
-    let path = resolved(&absolute(path)?);
-    let found = folders.iter().find_map(|folder| {
-        let rest = path.strip_prefix(&folder.folder).ok()?;
-        Some((folder.clone(), rest))
-    });
-    let Some((folder, rest)) = found else {
-        let message = format!("{} is in no synced folder", path.display());
-        return Err(Failure::new(Exit::NotFound, message).hint("see `meshwork folder ls`"));
-    };
-
-    let name = text(rest)?.replace(std::path::MAIN_SEPARATOR, "/");
-    Ok(SyncedPath { folder, name })
-}
-
 /// Scans a folder, and waits until it agrees with its node, or until a time.
 pub(super) fn send_edits(
     door: &NodeClient,
@@ -265,19 +269,6 @@ pub(super) fn send_edits(
         sleep(LOOK_EVERY);
     }
     Ok(())
-}
-
-/// Whether a file exists, or its placeholder. The node may have rights that this user lacks, so an
-/// unreadable file counts as present.
-pub(super) fn is_shown(file: &Path) -> bool {
-    let exists = |path: &Path| path.try_exists().unwrap_or(true);
-    let name = file.file_name().map(OsStr::as_encoded_bytes);
-    let name = name.and_then(|name| FolderPath::new(name).ok());
-    exists(file)
-        || name.is_some_and(|name| {
-            let placeholder = placeholder_of(&name);
-            platform::local_path(&placeholder).is_some_and(|it| exists(&file.with_file_name(it)))
-        })
 }
 
 fn list(door: &NodeClient, args: &FolderLsArgs) -> Result<(), Failure> {
@@ -434,6 +425,11 @@ fn details(folder: &FolderStatus) -> Vec<String> {
     if let Some(quota_bytes) = folder.quota_bytes {
         files += &format!(", quota {}", HumanBytes(quota_bytes));
     }
+    for (word, subfolders) in [("only", &folder.only), ("without", &folder.without)] {
+        if !subfolders.is_empty() {
+            files += &format!("; {word} {}", output::one_line(&subfolders.join(", ")));
+        }
+    }
     lines.push(files);
     if !folder.watched && folder.scan_seconds > 0 {
         let seconds = folder.scan_seconds;
@@ -563,40 +559,13 @@ fn advice_after_wait(folder: &FolderStatus) -> &'static str {
     match folder.state {
         SyncState::Paused => "continue the sync with `meshwork folder resume`",
         SyncState::Waiting | SyncState::Working if is_delivering => {
-            "the sync continues in the background. If it makes no progress, check the free room of the server in `meshwork status`. Raise its `room`, or free the room of a deleted file with `meshwork history NAME --purge`"
+            "the sync continues in the background. If it makes no progress, check the free room of the server in `meshwork status`. Raise its `room`, or delete files. The contents of deleted placeholders stay until `meshwork files rm -r TARGET/.meshwork/placeholders/`"
         }
         SyncState::Asking | SyncState::Failed => "see `meshwork folder status`",
         SyncState::Synced | SyncState::Working | SyncState::Waiting => {
             "the sync continues in the background: see `meshwork folder status`"
         }
     }
-}
-
-/// Returns the full path, as the user has typed it.
-pub(super) fn absolute(path: &Path) -> Result<PathBuf, Failure> {
-    Ok(std::path::absolute(path)?)
-}
-
-/// Returns a path without links. Its last parts may not exist.
-fn resolved(path: &Path) -> PathBuf {
-    for above in path.ancestors() {
-        if let (Ok(above_resolved), Ok(rest)) =
-            (platform::real_path(above), path.strip_prefix(above))
-        {
-            return match rest.as_os_str().is_empty() {
-                true => above_resolved,
-                false => above_resolved.join(rest),
-            };
-        }
-    }
-    path.to_path_buf()
-}
-
-fn text(path: &Path) -> Result<&str, Failure> {
-    path.to_str().ok_or_else(|| {
-        let message = format!("the name {} is not UTF-8", path.display());
-        Failure::new(Exit::Refused, message).hint("name the folder that contains it")
-    })
 }
 
 #[cfg(test)]
@@ -655,17 +624,5 @@ mod tests {
         assert!(!advice("waiting", "cloud (offline)").contains("`room`"));
         assert!(advice("paused", "cloud").ends_with("`meshwork folder resume`"));
         assert!(!advice("failed", "cloud").contains("continues"));
-    }
-
-    #[test]
-    #[cfg(unix)]
-    fn links_above_a_missing_file_are_resolved() {
-        let root = tempfile::tempdir().unwrap();
-        let real = root.path().canonicalize().unwrap().join("real");
-        std::fs::create_dir(&real).unwrap();
-        let link = root.path().join("link");
-        std::os::unix::fs::symlink(&real, &link).unwrap();
-        assert_eq!(resolved(&link.join("a/b")), real.join("a/b"));
-        assert_eq!(resolved(&link), real);
     }
 }

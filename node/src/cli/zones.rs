@@ -105,11 +105,15 @@ pub(super) fn remove(
     let mut removed = plan(door, zones, patience)?;
     if !removed.members.is_empty() {
         note_losses(&removed);
+        if let Some(loss) = &removed.lost_files {
+            output::note(one_line(&format!("Without these members, {loss}.")));
+        }
         mesh_key::warn_of_revocation(door, &removed.members);
         if consent == Consent::Open {
             confirm::ask("Remove these members for good? To come back, each needs a new ticket.")?;
         }
-        removed = door.post(ROUTE, &json!({"zones": zones}))?;
+        let accept_loss = removed.lost_files.is_some();
+        removed = door.post(ROUTE, &json!({"zones": zones, "accept_loss": accept_loss}))?;
     }
     let (until, loss) = (Instant::now() + VOTERS_REPORT_WITHIN, &mut removed.loss);
     while loss.loses_majority

@@ -12,6 +12,7 @@ use meshwork_base::wall_clock::now_s;
 use meshwork_folder::{DiskFile, FolderPath};
 
 use super::control;
+use super::links::content_bytes;
 
 /// A hash of the name, the length and the date of a file. The list has no names, so an erasure need
 /// not change it.
@@ -56,7 +57,7 @@ pub(super) fn add(folder: &Beneath, trashed: &FolderPath, path: &FolderPath) -> 
     // A crash may have left a part of a fingerprint.
     let whole_bytes = list.metadata()?.len() / 8 * 8;
     list.seek(SeekFrom::Start(whole_bytes))?;
-    list.write_all(&fingerprint(path, entry.bytes, entry.modified_ns))?;
+    list.write_all(&fingerprint(path, content_bytes(&entry), entry.modified_ns))?;
     flush_file(&list)
 }
 

@@ -22,7 +22,6 @@ const MARKER: &str = ".meshwork/folder.json";
 const LOCK: &str = ".meshwork/lock";
 const RECORDS: &str = ".meshwork/records";
 const CHOSEN: &str = ".meshwork/restored";
-const CONFIRMED: &str = ".meshwork/confirmed";
 const NEW: &str = ".meshwork/new";
 const TRASH: &str = ".meshwork/trash";
 /// The longest marker that is read.
@@ -93,7 +92,7 @@ impl SyncMarker {
 
     /// Removes the marker and the records. The files and the trash stay.
     pub(super) fn remove(folder: &Beneath) -> io::Result<()> {
-        for path in [MARKER, RECORDS, CONFIRMED] {
+        for path in [MARKER, RECORDS] {
             match folder.remove_file(&fixed(path)) {
                 Err(error) if !is_absent(&error) => return Err(error),
                 Ok(()) | Err(_) => {}
@@ -134,11 +133,6 @@ pub(super) fn records() -> FolderPath {
 /// The path of the list of files that a user has restored from the trash.
 pub(super) fn chosen() -> FolderPath {
     fixed(CHOSEN)
-}
-
-/// The path of the list of contents that a safe place has confirmed.
-pub(super) fn confirmed() -> FolderPath {
-    fixed(CONFIRMED)
 }
 
 /// The path of a new file with the records, until it is complete.

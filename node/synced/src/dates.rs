@@ -80,6 +80,9 @@ impl OpenFolder {
         modified_ms: i64,
     ) -> Result<FileFacts, SyncFailure> {
         self.check_unused(file)?;
+        if let Some(facts) = self.link_facts(file)? {
+            return Ok(facts);
+        }
         let opened = self.folder.open_file(&file.path)?;
         self.expect(&opened, file)?;
 

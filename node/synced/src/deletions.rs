@@ -117,7 +117,7 @@ impl Absence {
     }
 }
 
-fn deleted_path(step: &Step) -> Option<&FolderPath> {
+pub(super) fn deleted_path(step: &Step) -> Option<&FolderPath> {
     match step {
         Step::Delete(file) => Some(&file.path),
         Step::Agree(_)

@@ -312,7 +312,7 @@ async fn read_versions(
             },
         },
         modified_ms: file.modified_ms,
-        executable: file.executable && !is_directory,
+        executable: file.executable && !is_directory && super::links::target_of(file).is_none(),
     });
     Ok((
         described.collect(),

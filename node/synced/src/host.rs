@@ -4,8 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Read, Seek};
-use std::sync::Arc;
+use std::io;
 
 use meshwork_base::platform::{DiskEntry, EntryType, HAS_CHANGE_TIMES, is_absent, set_executable};
 use meshwork_crdt::CausalContext;
@@ -15,16 +14,14 @@ use meshwork_folder::{
 };
 use meshwork_node::FileError;
 use meshwork_node::internals::files::{FileRule, is_of_desktop};
-use meshwork_node::internals::transfer::LENT_BYTES_MAX;
-use meshwork_store::content::PinnedContent;
 
-use super::content::{id_of, is_short};
+use super::content::id_of;
 use super::lending::is_lendable;
+use super::links;
 use super::open::{OpenFolder, dot_of};
 use super::privacy::PrivateParts;
 use super::problem::SyncFailure;
 use super::stage::StagedFile;
-use super::supply::can_supply;
 use super::trash;
 
 impl FolderHost for OpenFolder {
@@ -47,6 +44,13 @@ impl FolderHost for OpenFolder {
     }
 
     fn read(&self, file: &DiskFile) -> Result<Content, SyncFailure> {
+        if let Some(link) = self.read_link(file)? {
+            if let Some(entry) = self.folder.entry(&file.path)? {
+                self.state.lock().change_times.note(&file.path, &entry);
+            }
+            return Ok(links::content_of(&link));
+        }
+
         // A user may have removed the ending of a placeholder.
         let placeholder = self
             .files()
@@ -117,6 +121,7 @@ impl FolderHost for OpenFolder {
     }
 
     fn replace(&self, mut staged: StagedFile, over: &DiskFile) -> Result<FolderPath, SyncFailure> {
+        self.keep_original(over)?;
         self.check_unused(over)?;
         self.check_content(over)?;
         staged
@@ -177,13 +182,16 @@ impl FolderHost for OpenFolder {
     }
 
     fn remove(&self, file: &DiskFile, removal: Removal) -> Result<(), SyncFailure> {
+        if removal == Removal::Trash {
+            self.keep_original(file)?;
+        }
         self.check_unused(file)?;
         if file.path.marked_directory().is_some() {
             let _turn = self.directories_turn.read();
             self.remove_empty_parents(&file.path);
             return self.flush_name(&file.path);
         }
-        if removal == Removal::Free {
+        if removal == Removal::Free && self.link_facts(file)?.is_none() {
             let source = self.folder.open_file(&file.path)?;
             self.expect(&source, file)?;
             let content = self.hash(&source, file)?;
@@ -219,19 +227,16 @@ impl FolderHost for OpenFolder {
         self.flush_name(&file.path)?;
         match removal {
             Removal::Trash => {}
-            Removal::Placeholder => self.discard(&trashed),
-            Removal::Free => {
-                self.discard(&trashed);
-                if let Some(content) = file.content {
-                    self.contents()?.spare(id_of(&content));
-                }
-            }
+            Removal::Placeholder | Removal::Free => self.discard(&trashed),
         }
         Ok(())
     }
 
     fn set_mode(&self, file: &DiskFile, mode: FileMode) -> Result<FileFacts, SyncFailure> {
         self.go_on()?;
+        if let Some(facts) = self.link_facts(file)? {
+            return Ok(facts);
+        }
         let opened = self.folder.open_file(&file.path)?;
         self.expect(&opened, file)?;
         set_executable(&opened, mode)?;
@@ -244,11 +249,8 @@ impl FolderHost for OpenFolder {
     }
 
     fn release(&self, content: &Content) -> Result<bool, SyncFailure> {
-        if is_short(content.bytes) {
-            return Ok(true);
-        }
-        // The part of the node that looks after contents keeps enough copies of each.
-        self.wait(self.is_stored(content))
+        // A refusal is a failure, so that the status names the file, and the folder tries again.
+        self.release_content(content).map(|()| true)
     }
 
     fn last_writes(&self, names: &[&FolderPath]) -> Vec<Result<u64, SyncFailure>> {
@@ -285,29 +287,17 @@ impl FolderHost for OpenFolder {
     }
 
     fn record_all(&self, records: Vec<FolderRecord>) -> Result<(), SyncFailure> {
-        let mut received = Vec::new();
         let mut sent = Vec::new();
         for record in &records {
             if let FolderRecord::Agreed(file) = record {
                 self.complete(file);
-                if self.is_received(file) {
-                    received.push((file.name.clone(), file.content));
-                } else if self.is_sent(file) {
-                    sent.push(id_of(&file.content));
-                }
+                sent.extend(self.is_sent(file).then(|| id_of(&file.content)));
             }
         }
 
-        // The folder lends a file only once it has its record.
         self.append(records)?;
-        for (name, content) in received {
-            self.deliver(&name, content);
-        }
         for id in sent {
-            let contents = self.contents()?;
-            if !contents.store().has_whole(id) {
-                self.runtime.block_on(contents.protect_lent(id));
-            }
+            self.contents()?.protect_lent(id);
         }
         Ok(())
     }
@@ -407,26 +397,15 @@ impl OpenFolder {
         }
         if is_placed && let Ok(Some(entry)) = self.folder.entry(&file.path) {
             self.state.lock().change_times.note(&file.path, &entry);
-            if let Ok(contents) = self.contents()
-                && file.form == FileForm::Whole
-                && is_lendable(&file.content)
-            {
-                contents.spare(id_of(&file.content));
-            }
         }
-    }
-
-    /// Whether a record ends the fetch of a long content.
-    fn is_received(&self, file: &AgreedFile) -> bool {
-        let (slot, state) = (self.disk.rules.slot(&file.path), self.state.lock());
-        let is_placed = state.records.placing.get(&slot);
-        is_placed.is_some_and(|it| it.content == file.content) && can_supply(file)
     }
 
     /// Whether a record ends the write of a version with a long content.
     fn is_sent(&self, file: &AgreedFile) -> bool {
         let slot = self.disk.rules.slot(&file.path);
-        self.state.lock().records.sending.contains_key(&slot) && can_supply(file)
+        self.state.lock().records.sending.contains_key(&slot)
+            && file.form == FileForm::Whole
+            && is_lendable(&file.content)
     }
 
     /// Removes the empty directories above a path, unless they have a marker.
@@ -466,8 +445,8 @@ impl OpenFolder {
     /// Whether a file that was moved has these facts.
     fn has_facts(&self, place: &FolderPath, facts: &FileFacts) -> bool {
         let found = self.folder.entry(place).ok().flatten();
-        found
-            .is_some_and(|found| found.kind == EntryType::File && self.disk.facts(&found) == *facts)
+        let is_file = |it: &DiskEntry| matches!(it.kind, EntryType::File | EntryType::Symlink);
+        found.is_some_and(|it| is_file(&it) && self.disk.facts(&it) == *facts)
     }
 
     /// Makes the name of a file durable after a move, or its absence.
@@ -509,125 +488,3 @@ impl OpenFolder {
         }
     }
 }
-
-/// The contents of files in the folder.
-impl OpenFolder {
-    /// Whether the folder knows a long content, or a reachable member has it.
-    fn has_in_mesh(&self, content: &Content) -> bool {
-        let is_known = !is_short(content.bytes) && self.state.lock().past.has_had_content(content);
-        is_known || self.wait(self.is_stored(content)) == Ok(true)
-    }
-
-    /// Whether this node or a reachable member has a long content.
-    pub(super) async fn is_stored(&self, content: &Content) -> Result<bool, SyncFailure> {
-        let (contents, id) = (self.contents()?, id_of(content));
-        if is_short(id.bytes) || !id.is_valid() {
-            return Ok(false);
-        }
-        Ok(contents.store().has_whole(id)
-            || contents.places(&[id]).await.iter().any(|it| it.others > 0))
-    }
-
-    /// Reads a file. If its content is not in the mesh yet, this node takes a copy if it has room.
-    fn read_content(&self, source: &mut File, file: &DiskFile) -> Result<Content, SyncFailure> {
-        let known: Vec<Content> = {
-            let state = self.state.lock();
-            let versions = state.mesh.get(&file.path).into_iter().flatten();
-            versions.map(|version| version.content).collect()
-        };
-        let may_be_known = known.iter().any(|known| known.bytes == file.facts.bytes);
-        if is_short(file.facts.bytes) || may_be_known {
-            let content = self.hash(source, file)?;
-            if is_short(content.bytes) || known.contains(&content) {
-                return Ok(content);
-            }
-            source.rewind()?;
-        }
-        // A synced file that was erased is removed next, and must leave no copy.
-        if self
-            .agreed(&file.path)
-            .is_some_and(|it| it.path == file.path)
-            && self.is_erased(&file.path)
-        {
-            return self.hash(source, file);
-        }
-
-        let pinned = self.copy_if_room(source, file.facts.bytes)?;
-        let content = match pinned.as_ref().map(PinnedContent::id) {
-            Some(id) => Content {
-                hash: id.root,
-                bytes: id.bytes,
-            },
-            None => self.hash(source, file)?,
-        };
-        self.pinned.lock().insert(content, pinned);
-        Ok(content)
-    }
-
-    /// Copies a file into the store. Returns `None` if the node has no room, so that the folder has to
-    /// lend the file instead.
-    pub(super) fn copy_if_room(
-        &self,
-        source: &File,
-        bytes: u64,
-    ) -> Result<Option<PinnedContent>, SyncFailure> {
-        let contents = self.contents()?;
-        let grant = self.runtime.block_on(contents.admit_copy(bytes));
-        if grant.is_none() && bytes <= LENT_BYTES_MAX {
-            self.state.lock().lacks_room = true;
-            return Ok(None);
-        }
-
-        let pinned = self.store_copy(source, bytes)?;
-        self.runtime
-            .block_on(contents.note_uploaded(pinned.id(), grant));
-
-        // Files without a copy may still wait for other members.
-        let mut state = self.state.lock();
-        state.lacks_room &= !state.undelivered.is_empty();
-        Ok(Some(pinned))
-    }
-
-    /// Copies a file of this length into the store of the node.
-    pub(super) fn store_copy(
-        &self,
-        source: &File,
-        bytes: u64,
-    ) -> Result<PinnedContent, SyncFailure> {
-        let store = Arc::clone(self.contents()?.store());
-        self.trash.make_room(&self.folder, bytes);
-        store.check_room(bytes).map_err(FileError::from)?;
-        let mut new = store.receive(None).map_err(FileError::from)?;
-        let copied = new.copy_all(source, |received| received <= bytes && self.go_on().is_ok());
-        self.go_on()?;
-        if !copied.map_err(FileError::from)? || new.received() != bytes {
-            return Err(SyncFailure::Changed);
-        }
-        Ok(new.finish().map_err(FileError::from)?)
-    }
-
-    /// Computes the hash of a file that must not change meanwhile.
-    fn hash(&self, source: &File, file: &DiskFile) -> Result<Content, SyncFailure> {
-        let (mut hasher, mut bytes, mut piece) = (blake3::Hasher::new(), 0, Vec::new());
-        loop {
-            self.go_on()?;
-            piece.clear();
-            let length = source.take(PIECE_BYTES).read_to_end(&mut piece)?;
-            bytes += length as u64;
-            hasher.update(&piece);
-            if (length as u64) < PIECE_BYTES || bytes > file.facts.bytes {
-                break;
-            }
-        }
-        match bytes == file.facts.bytes {
-            true => Ok(Content {
-                hash: *hasher.finalize().as_bytes(),
-                bytes,
-            }),
-            false => Err(SyncFailure::Changed),
-        }
-    }
-}
-
-/// The number of bytes that are read at once.
-const PIECE_BYTES: u64 = 1 << 20;

@@ -1,34 +1,48 @@
 //! Lends the files of a folder to the node, and receives contents without a copy in the store.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::{Beneath, DiskEntry, EntryType, allocated};
-use meshwork_folder::{AgreedFile, Content, FileForm, FolderPath};
-use meshwork_node::internals::transfer::{ContentArrival, ContentLender, LENT_BYTES_MAX};
+use meshwork_folder::{AgreedFile, Content, EntryKind, FileForm, FolderPath, Subfolders};
+use meshwork_node::Mesh;
+use meshwork_node::internals::mesh::file_contents;
+use meshwork_node::internals::transfer::{
+    ContentArrival, ContentLender, FolderForm, LENT_BYTES_MAX,
+};
 use meshwork_store::content::ContentId;
 use meshwork_store::internals::LentContent;
+use meshwork_sync::{Key, Prefix};
 
 use super::content::{id_of, is_short};
 use super::control;
+use super::hints::ChangeHints;
 use super::open::OpenFolder;
 use super::problem::SyncFailure;
 
-/// The slots of the files that can be lent, by hash. It has its own lock, because a plan holds
-/// that of the folder for long.
+/// The slots of the files that can be lent or were freed, by content. It has its own lock, because a plan
+/// holds that of the folder for long.
 #[derive(Clone, Debug, Default)]
-pub(super) struct LendableFiles(Arc<Locked<BTreeSet<HashedSlot>>>);
+pub(super) struct LendableFiles {
+    forms: Arc<Locked<BTreeMap<HashedSlot, FolderForm>>>,
+    pub(super) subfolders: Subfolders,
+}
 
 /// `None` is the lower bound of a search.
-type HashedSlot = ([u8; 32], Option<FolderPath>);
+type HashedSlot = (ContentId, Option<FolderPath>);
 
 struct FolderLender {
     folder: Weak<OpenFolder>,
     files: LendableFiles,
+    hints: Arc<ChangeHints>,
 }
+
+/// Stands for a paused folder, so that the node downloads none of its files into the data folder.
+struct PausedLender(Prefix);
 
 /// A hidden file that receives a content. It stays after an interruption, unless it is empty.
 #[derive(Debug)]
@@ -42,50 +56,163 @@ pub(super) struct PartialFile {
 pub(super) const PARTIAL: &str = "part-";
 /// The free space that a partial file leaves to the data folder, which may share the disk.
 const RESERVE_BYTES: u64 = 128 << 20;
+/// Maximum number of files with equal contents that are tried.
+const SLOTS_MAX: usize = 64;
 const TOO_LARGE: &str = "the disk of the folder has too little free space for this file";
 
 impl LendableFiles {
+    pub(super) fn of(subfolders: Subfolders) -> Self {
+        let forms = Arc::default();
+        Self { forms, subfolders }
+    }
+
+    /// Returns the form in which a record offers its content to the node.
+    pub(super) fn form_of(&self, file: &AgreedFile) -> FolderForm {
+        let is_freed = file.wish == Some(FileForm::Placeholder);
+        match file.form {
+            _ if !is_lendable(&file.content) => FolderForm::Absent,
+            FileForm::Whole if is_freed || self.leaves_out(&file.name) => FolderForm::Leaving,
+            FileForm::Whole => FolderForm::Whole,
+            FileForm::Placeholder if is_freed => FolderForm::Freed,
+            FileForm::Placeholder => FolderForm::Absent,
+        }
+    }
+
+    /// Whether a file or the marker of a directory is in a subfolder that this machine leaves out.
+    pub(super) fn leaves_out(&self, name: &FolderPath) -> bool {
+        match name.marked_directory() {
+            Some(directory) => self.subfolders.leaves_out(&directory, EntryKind::Folder),
+            None => self.subfolders.leaves_out(name, EntryKind::File),
+        }
+    }
+
     pub(super) fn add(&self, slot: &FolderPath, file: &AgreedFile) {
-        if file.form == FileForm::Whole && is_lendable(&file.content) {
-            self.0
+        let form = self.form_of(file);
+        if form != FolderForm::Absent {
+            self.forms
                 .lock()
-                .insert((file.content.hash, Some(slot.clone())));
+                .insert((id_of(&file.content), Some(slot.clone())), form);
         }
     }
 
     pub(super) fn remove(&self, slot: &FolderPath, file: &AgreedFile) {
-        self.0
+        self.forms
             .lock()
-            .remove(&(file.content.hash, Some(slot.clone())));
+            .remove(&(id_of(&file.content), Some(slot.clone())));
     }
 
-    /// Returns the first few slots with a content.
-    fn slots(&self, id: ContentId) -> Vec<FolderPath> {
-        let all = self.0.lock();
-        let same = all
-            .range((id.root, None)..)
-            .take_while(|it| it.0 == id.root);
-        same.filter_map(|it| it.1.clone()).take(8).collect()
+    /// Returns the first slots with a content, each with its form.
+    fn slots(&self, id: ContentId) -> Vec<(FolderPath, FolderForm)> {
+        let all = self.forms.lock();
+        let same = all.range((id, None)..).take_while(|it| it.0.0 == id);
+        same.filter_map(|it| Some((it.0.1.clone()?, *it.1)))
+            .take(SLOTS_MAX)
+            .collect()
+    }
+
+    fn form(&self, id: ContentId) -> FolderForm {
+        self.slots(id)
+            .into_iter()
+            .map(|it| it.1)
+            .max()
+            .unwrap_or_default()
+    }
+
+    /// Ends all loans, and returns their contents.
+    pub(super) fn take_contents(&self) -> Vec<ContentId> {
+        let contents = self.contents();
+        self.forms.lock().clear();
+        contents
+    }
+
+    fn contents(&self) -> Vec<ContentId> {
+        let all = self.forms.lock();
+        all.iter()
+            .filter(|it| it.1.has_file())
+            .map(|it| it.0.0)
+            .collect()
     }
 }
 
 impl ContentLender for FolderLender {
-    fn has(&self, id: ContentId) -> bool {
-        !self.files.slots(id).is_empty()
+    fn form(&self, id: ContentId) -> FolderForm {
+        self.files.form(id)
+    }
+
+    fn contents(&self) -> Vec<ContentId> {
+        self.files.contents()
+    }
+
+    fn leaves_out(&self, file: &Key) -> bool {
+        let folder = self.folder.upgrade().filter(|it| it.target.covers(file));
+        let name =
+            folder.and_then(|it| FolderPath::new(file.name().get(it.target.name.len()..)?).ok());
+        // The content of a placeholder that has left the folder was freed, too.
+        name.is_some_and(|it| self.files.leaves_out(&it) || control::is_control(&it))
+    }
+
+    fn is_working(&self) -> bool {
+        self.folder
+            .upgrade()
+            .is_some_and(|it| it.is_working.load(Relaxed))
     }
 
     fn open(&self, id: ContentId) -> Option<File> {
         let folder = self.folder.upgrade()?;
-        self.files.slots(id).iter().find_map(|slot| {
-            let known = folder.state.lock().records.agreed.get(slot).cloned()?;
+        let slots = self
+            .files
+            .slots(id)
+            .into_iter()
+            .filter(|it| it.1.has_file());
+
+        slots.map(|it| it.0).find_map(|slot| {
+            // Other members ask for a new file before its record has followed its write.
+            let known = {
+                let records = &folder.state.lock().records;
+                let sent = records.sending.get(&slot).map(|it| &it.file);
+                let mut known = sent.into_iter().chain(records.agreed.get(&slot));
+                known.find(|it| id_of(&it.content) == id)?.clone()
+            };
+
             let file = folder.folder.open_file(&known.path).ok()?;
-            let entry = DiskEntry::of_file(&file)
-                .ok()
-                .filter(|it| it.kind == EntryType::File)?;
+            let entry = DiskEntry::of_file(&file).ok()?;
             let is_same = folder.disk.facts(&entry).is_same_content(&known.facts);
-            (is_same && id_of(&known.content) == id).then_some(file)
+            // No watcher may have reported the change, and others wait for a version that is gone.
+            if !is_same {
+                self.hints.add_file(&known.path);
+            }
+            (entry.kind == EntryType::File && is_same).then_some(file)
         })
     }
+}
+
+impl ContentLender for PausedLender {
+    fn form(&self, _: ContentId) -> FolderForm {
+        FolderForm::Absent
+    }
+
+    fn contents(&self) -> Vec<ContentId> {
+        Vec::new()
+    }
+
+    fn leaves_out(&self, file: &Key) -> bool {
+        self.0.covers(file)
+    }
+
+    fn is_working(&self) -> bool {
+        false
+    }
+
+    fn open(&self, _: ContentId) -> Option<File> {
+        None
+    }
+}
+
+/// Announces the paused folder of a target, until the result is dropped.
+pub(super) fn pause_lending(mesh: &Mesh, target: &str) -> Option<Arc<dyn ContentLender>> {
+    let lender: Arc<dyn ContentLender> = Arc::new(PausedLender(Prefix::parse(target).ok()?));
+    file_contents(mesh)?.loans().add_lender(&lender);
+    Some(lender)
 }
 
 /// Fails if a file cannot fit into a folder. Each attempt would otherwise download and discard as many
@@ -99,10 +226,11 @@ fn check_fit(id: ContentId, room: u64, stored_bytes: u64) -> Result<(), SyncFail
 }
 
 impl OpenFolder {
-    pub(super) fn lender(self: &Arc<Self>) -> Arc<dyn ContentLender> {
+    pub(super) fn lender(self: &Arc<Self>, hints: Arc<ChangeHints>) -> Arc<dyn ContentLender> {
         Arc::new(FolderLender {
             folder: Arc::downgrade(self),
             files: self.state.lock().lendable.clone(),
+            hints,
         })
     }
 
@@ -196,7 +324,7 @@ impl OpenFolder {
             return Ok(());
         }
         for id in state.mesh.values().flatten().map(|it| id_of(&it.content)) {
-            if !is_short(id.bytes) && state.lendable.slots(id).is_empty() {
+            if !is_short(id.bytes) && !state.lendable.form(id).has_file() {
                 unwanted.remove(&place_of(id));
             }
         }

@@ -24,8 +24,8 @@
 mod batch;
 mod busy_files;
 mod change_times;
+mod checks;
 mod chosen;
-mod confirmed;
 mod content;
 mod control;
 mod copies;
@@ -35,16 +35,19 @@ mod delivery;
 mod durability;
 mod erasure;
 mod follow;
+mod hidden_moves;
 mod hints;
 mod host;
 mod journal;
 mod last_check;
 mod lending;
+mod links;
 mod list;
 mod lost_versions;
 mod managed;
 mod old_files;
 mod open;
+mod originals;
 mod past;
 mod patterns;
 mod placeholder;
@@ -65,7 +68,7 @@ mod send;
 mod stage;
 mod state;
 mod status;
-mod supply;
+mod subfolders;
 mod trash;
 mod versions;
 
@@ -119,6 +122,10 @@ pub struct NewFolder {
     pub target: String,
     pub on_demand: bool,
     pub quota_bytes: Option<u64>,
+    /// If there are any, all other subfolders are left out on this machine.
+    pub only: Vec<String>,
+    /// The subfolders that are left out on this machine.
+    pub without: Vec<String>,
 }
 
 /// A change that a user requests.
@@ -231,9 +238,11 @@ impl SyncedFolders {
             target: text_of(&target),
             on_demand: new.on_demand,
             quota_bytes: new.quota_bytes,
-            paused: false,
-            withheld: BTreeSet::new(),
+            only: new.only,
+            without: new.without,
+            ..ListedFolder::default()
         };
+        listed.subfolders()?;
         let prepared = mesh.clone();
         let prepare = move || prepare(&prepared, &new.path, &target, &others);
         let path = off_runtime(prepare).await?;
@@ -318,6 +327,8 @@ impl SyncedFolders {
             target: status.target.clone(),
             on_demand: status.on_demand,
             quota_bytes: status.quota_bytes,
+            only: status.only.clone(),
+            without: status.without.clone(),
             paused,
             withheld,
         };
@@ -333,11 +344,7 @@ impl SyncedFolders {
                 return status_of(folder).await;
             }
             FolderChange::Stop => {
-                store(mesh, &path, None).await?;
-                self.folders.lock().remove(&path);
-                let open = folder.open();
-                folder.set(None);
-                off_runtime(move || forget(&path, open.as_deref())).await?;
+                self.stop(mesh, &folder).await?;
                 status.state = SyncState::Paused;
                 return Ok(status);
             }
@@ -368,6 +375,27 @@ impl SyncedFolders {
             folder.requests.add(FolderRequest::Show(file, form));
         }
         Ok(status)
+    }
+
+    /// Ends the sync of a folder, whose files then count as copies no more.
+    async fn stop(&self, mesh: &Mesh, folder: &ManagedFolder) -> Result<(), FolderFailure> {
+        let open = folder.open();
+        let mut lent = Vec::new();
+        if let Some(open) = &open {
+            open.keep_undelivered().await;
+            lent = open.state.lock().lendable.take_contents();
+        }
+
+        let path = folder.path.clone();
+        store(mesh, &path, None).await?;
+        self.folders.lock().remove(&path);
+        folder.set(None);
+        off_runtime(move || forget(&path, open.as_deref())).await?;
+
+        if let Some(contents) = file_contents(mesh) {
+            lent.into_iter().for_each(|id| contents.review(id));
+        }
+        Ok(())
     }
 }
 
@@ -464,10 +492,8 @@ fn stop_unlisted(path: &Path) -> Result<FolderStatus, FolderFailure> {
     SyncMarker::remove(&folder)?;
     let listed = ListedFolder {
         target: marker.target,
-        on_demand: false,
-        quota_bytes: None,
         paused: true,
-        withheld: BTreeSet::new(),
+        ..ListedFolder::default()
     };
     Ok(FolderStatus::closed(
         path.display().to_string(),

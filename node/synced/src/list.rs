@@ -5,11 +5,14 @@ use std::io;
 use std::path::PathBuf;
 
 use meshwork_base::platform::explained;
+use meshwork_folder::{FolderPath, Subfolders};
 use meshwork_store::encryption::DataFiles;
 use serde::{Deserialize, Serialize};
 
+use super::problem::FolderFailure;
+
 /// A folder in the list.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ListedFolder {
     /// The files in the mesh, such as `photos/album/`.
     pub(super) target: String,
@@ -18,11 +21,31 @@ pub(super) struct ListedFolder {
     pub(super) on_demand: bool,
     #[serde(default)]
     pub(super) quota_bytes: Option<u64>,
+    /// The [chosen subfolders](Subfolders).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) only: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) without: Vec<String>,
     #[serde(default)]
     pub(super) paused: bool,
     /// The hashes of the contents that the pause has interrupted on their way to other members.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) withheld: BTreeSet<String>,
+}
+
+impl ListedFolder {
+    /// Parses the chosen subfolders, which a user may have typed with `./` or a final slash.
+    pub(super) fn subfolders(&self) -> Result<Subfolders, FolderFailure> {
+        let parse = |text: &String| {
+            let path = text.trim_start_matches("./").trim_end_matches('/');
+            FolderPath::new(path.as_bytes())
+                .map_err(|_invalid| FolderFailure::NoSubfolder(text.clone()))
+        };
+        Ok(Subfolders {
+            only: self.only.iter().map(parse).collect::<Result<_, _>>()?,
+            without: self.without.iter().map(parse).collect::<Result<_, _>>()?,
+        })
+    }
 }
 
 /// The folders by path.
@@ -63,8 +86,8 @@ mod tests {
             target: "photos/".into(),
             on_demand: true,
             quota_bytes: Some(20),
-            paused: false,
-            withheld: BTreeSet::new(),
+            without: vec!["videos".into()],
+            ..ListedFolder::default()
         };
         let list = FolderList::from([(PathBuf::from("/album \"1\""), folder)]);
         write(&data, &list).unwrap();

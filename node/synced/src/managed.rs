@@ -9,11 +9,12 @@ use meshwork_base::internals::tasks::spawn_blocking;
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::available_space;
 use meshwork_node::Mesh;
+use meshwork_node::internals::mesh::{compare_with_servers, file_contents};
 use meshwork_sync::Prefix;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::content::id_of;
+use super::lending::pause_lending;
 use super::list::ListedFolder;
 use super::open::{FolderPlace, OpenFolder};
 use super::problem::FolderFailure;
@@ -121,16 +122,17 @@ impl ManagedFolder {
         self.state.lock().open.clone()
     }
 
-    /// Returns the hashes of the folder's own contents that no other member keeps yet.
+    /// Returns the hashes of the folder's contents that the node is still delivering.
     pub(super) async fn uploads(&self) -> BTreeSet<String> {
         let listed = self.state.lock().listed.clone();
         let mut hashes = listed.map(|it| it.withheld).unwrap_or_default();
-        if let Some(open) = self.open()
-            && let Ok(contents) = open.contents()
-        {
-            let (alone, state) = (contents.alone().await, open.state.lock());
-            let own = state.undelivered.iter().map(|(_, it)| id_of(it));
-            hashes.extend(own.filter(|id| alone.contains(id)).map(|id| id.to_string()));
+        if let Some(open) = self.open() {
+            hashes.extend(
+                open.awaited_contents()
+                    .await
+                    .iter()
+                    .map(ToString::to_string),
+            );
         }
         hashes
     }
@@ -181,6 +183,9 @@ impl ManagedFolder {
 
     /// Keeps the folder in sync until it leaves the list or the node stops.
     pub(super) async fn run(self: Arc<Self>, mesh: Mesh, stop: CancellationToken) {
+        let listed = self.state.lock().listed.clone();
+        let mut has_locations = listed.is_some_and(|it| !it.paused);
+
         loop {
             let ends = stop.child_token();
             let listed = {
@@ -192,10 +197,19 @@ impl ManagedFolder {
                 return;
             };
             if listed.paused {
+                let _lender = pause_lending(&mesh, &listed.target);
+                void_locations(&mesh, &mut has_locations).await;
                 ends.cancelled().await;
             } else {
                 let failure = self.sync(mesh.clone(), &listed, ends.child_token()).await;
+                let has_opened = self.open().is_some();
                 stop.run_until_cancelled(self.close()).await;
+
+                has_locations |= has_opened;
+                if !ends.is_cancelled() && (!has_opened || failure == FolderFailure::NoMarker) {
+                    void_locations(&mesh, &mut has_locations).await;
+                }
+
                 let mut state = self.state.lock();
                 state.open = None;
                 // Otherwise, the run has ended because the entry has changed.
@@ -234,13 +248,11 @@ impl ManagedFolder {
         listed: &ListedFolder,
         stop: CancellationToken,
     ) -> FolderFailure {
-        let target = match Prefix::parse(&listed.target) {
-            Ok(target) => target,
-            Err(error) => return error.into(),
-        };
-        let place = FolderPlace {
-            path: self.path.clone(),
-            target,
+        let opening = file_contents(&mesh).map(|it| it.loans().expect_folder());
+        compare_with_servers(&mesh).await;
+        let place = match self.place(listed) {
+            Ok(place) => place,
+            Err(failure) => return failure,
         };
         let open = spawn_blocking(move || OpenFolder::open(mesh, place, stop)).await;
         let open = match open {
@@ -257,7 +269,22 @@ impl ManagedFolder {
             is_on_demand: listed.on_demand,
             quota_bytes: listed.quota_bytes,
         };
-        let runner = FolderRunner::new(open, options, Arc::clone(&self.requests));
+        let runner = FolderRunner::new(open, options, Arc::clone(&self.requests), opening);
         runner.run().await
+    }
+
+    fn place(&self, listed: &ListedFolder) -> Result<FolderPlace, FolderFailure> {
+        Ok(FolderPlace {
+            path: self.path.clone(),
+            target: Prefix::parse(&listed.target)?,
+            subfolders: listed.subfolders()?,
+        })
+    }
+}
+
+/// Lets the files of a folder count as copies no more, unless this is so already.
+async fn void_locations(mesh: &Mesh, has_locations: &mut bool) {
+    if let Some(contents) = file_contents(mesh).filter(|_| std::mem::take(has_locations)) {
+        contents.void_locations().await;
     }
 }

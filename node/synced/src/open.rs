@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use data_encoding::HEXLOWER;
@@ -13,7 +13,7 @@ use meshwork_base::locked::Locked;
 use meshwork_base::platform::{Beneath, OpenWriters, disk_time, is_absent};
 use meshwork_crdt::{CausalContext, Dot, ReplicaId};
 use meshwork_folder::{
-    Content, FolderAge, FolderPath, FolderRecord, FolderRecords, IgnoreRules, VersionId,
+    Content, FolderAge, FolderPath, FolderRecord, FolderRecords, IgnoreRules, Subfolders, VersionId,
 };
 use meshwork_node::internals::files::FileEntry;
 use meshwork_node::internals::mesh::{derive_key, file_contents};
@@ -26,7 +26,6 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::chosen::ChosenFiles;
-use super::confirmed::ConfirmedContents;
 use super::content::is_of;
 use super::control::{self, SyncMarker, is_control};
 use super::journal::RecordFile;
@@ -60,6 +59,8 @@ pub(super) struct OpenFolder {
     pub(super) written: Notify,
     /// The number of the last file on its way into the folder.
     pub(super) staged: AtomicU64,
+    /// Whether some changes are not planned or carried out yet.
+    pub(super) is_working: AtomicBool,
     pub(super) writers: Locked<OpenWriters>,
     /// Held while the marker is changed.
     pub(super) marker_turn: Locked<()>,
@@ -76,6 +77,7 @@ pub(super) struct OpenFolder {
 pub(super) struct FolderPlace {
     pub(super) path: PathBuf,
     pub(super) target: Prefix,
+    pub(super) subfolders: Subfolders,
 }
 
 /// The number of requests to the mesh that a batch of steps makes at the same time.
@@ -88,7 +90,11 @@ impl OpenFolder {
         place: FolderPlace,
         stop: CancellationToken,
     ) -> Result<Self, FolderFailure> {
-        let FolderPlace { path, target } = place;
+        let FolderPlace {
+            path,
+            target,
+            subfolders,
+        } = place;
         let folder = open_beneath(&path)?;
         let mut marker = SyncMarker::read(&folder)?.ok_or(FolderFailure::NoMarker)?;
         check_marker(&marker, &mesh, &target)?;
@@ -107,11 +113,10 @@ impl OpenFolder {
             true => marker.age,
             false => FolderAge::Joining,
         };
-        let mut state = FolderState::new(restored, past, own.to_bytes());
+        let mut state = FolderState::new(restored, past, own.to_bytes(), subfolders.clone());
         state
             .change_times
             .advance(disk_time(&lock)?.min(marker.checked_ns.unwrap_or(i64::MAX)));
-        state.doubted.confirmed = ConfirmedContents::read(&folder);
 
         let opened = Self {
             // Each read shows at least the versions that earlier ones have shown.
@@ -122,11 +127,12 @@ impl OpenFolder {
             state: Locked::new(state),
             records,
             last_check,
-            ignore: RwLock::default(),
+            ignore: RwLock::new(Arc::new(IgnoreRules::default().with_subfolders(subfolders))),
             lock,
             pinned: Locked::default(),
             written: Notify::new(),
             staged: AtomicU64::default(),
+            is_working: AtomicBool::new(true),
             writers: Locked::default(),
             marker_turn: Locked::default(),
             trash: TrashSpace::default(),
@@ -299,6 +305,11 @@ impl OpenFolder {
             let mut state = self.state.lock();
             for record in records {
                 state.apply(record, &self.disk.rules);
+            }
+
+            let changed = std::mem::take(&mut state.changed_contents);
+            if let Ok(contents) = self.contents() {
+                changed.into_iter().for_each(|id| contents.review(id));
             }
         })
     }

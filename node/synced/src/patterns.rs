@@ -292,7 +292,7 @@ fn directories_above(path: &FolderPath) -> impl Iterator<Item = Option<FolderPat
     successors(Some(path.parent()), |it| Some(it.as_ref()?.parent()))
 }
 
-fn file_in(directory: Option<&FolderPath>, name: impl AsRef<[u8]>) -> FolderPath {
+pub(super) fn file_in(directory: Option<&FolderPath>, name: impl AsRef<[u8]>) -> FolderPath {
     match directory {
         Some(directory) => below(directory, name.as_ref()),
         None => FolderPath::new(name.as_ref()).expect("the name of an entry is a path"),

@@ -32,7 +32,9 @@ const RESTORE_ENDS_AFTER: Duration = Duration::from_secs(5);
 impl Planning {
     /// Plans. Also returns the omitted steps, and the places of possible halves of renames.
     pub(super) fn run(&self) -> (FolderPlan, OmittedSteps, BTreeSet<FolderPath>) {
+        let stray = self.folder.find_stray();
         let mut state = self.folder.state.lock();
+        state.stray = stray;
         state.pack();
         let before = state.past.age;
         if before == FolderAge::Joining {
@@ -59,6 +61,8 @@ impl Planning {
         }
         let age = state.past.age;
         drop(state);
+
+        self.folder.ask_about_moves(&mut plan, &self.confirmed);
         if age != before {
             self.folder.store_age(age);
         }

@@ -71,7 +71,7 @@ impl ProbedDisk {
     /// Returns the facts of a file, as far as the disk stores them.
     pub(crate) fn facts(&self, file: &DiskEntry) -> FileFacts {
         FileFacts {
-            bytes: file.bytes,
+            bytes: super::links::content_bytes(file),
             modified_ns: file.modified_ns,
             inode: if self.has_numbers { file.inode } else { 0 },
             executable: self.rules.has_modes && file.is_executable,

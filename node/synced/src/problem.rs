@@ -13,6 +13,9 @@ pub enum FolderFailure {
     /// The path is not absolute, or leads through a link.
     #[error("{} is not the full path of a folder", .0.display())]
     NotAPath(PathBuf),
+    /// The name of a chosen subfolder is no path within the folder.
+    #[error("{0} is no subfolder: name it from the top of the synced folder, such as 2026/videos")]
+    NoSubfolder(String),
     /// The folder does not exist.
     #[error("there is no folder {}", .0.display())]
     Missing(PathBuf),
@@ -102,6 +105,7 @@ impl From<SyncFailure> for FolderFailure {
             | SyncFailure::NoContent
             | SyncFailure::UnknownVersion
             | SyncFailure::InUse
+            | SyncFailure::LastCopy
             | SyncFailure::Metered
             | SyncFailure::Unflushed(_)
             | SyncFailure::File(_)
@@ -143,6 +147,11 @@ pub(crate) enum SyncFailure {
         "a program has this file open for writing: the change from another machine waits until it is closed"
     )]
     InUse,
+    /// No other member has promised to keep the content of a file that a user wants to free.
+    #[error(
+        "the file stays until a server has stored it, or another member in a mesh without servers: see `meshwork status`"
+    )]
+    LastCopy,
     /// The folder is not mounted any more.
     #[error("the folder is not mounted")]
     NotMounted,

@@ -43,11 +43,10 @@ pub(super) fn repair_contents(folder: &OpenFolder) -> Result<(), SyncFailure> {
     Ok(())
 }
 
-/// Lends the files of a folder until it stops, and hashes the long files that members ask for. A
+/// Offers the files of a folder until it stops, and hashes the long files that members ask for. A
 /// file that cannot be lent is copied into the store while the usual holders are unreachable.
 pub(super) async fn supply_neighbours(folder: Arc<OpenFolder>) -> Option<()> {
-    let (contents, lender) = (folder.contents().ok()?, folder.lender());
-    contents.loans().add_lender(&lender);
+    let contents = folder.contents().ok()?;
     let _offer = contents.offer_folder(folder.target.clone());
 
     let mut missed = contents.follow_missed();

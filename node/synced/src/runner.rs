@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -12,6 +13,7 @@ use meshwork_crdt::ReplicaId;
 use meshwork_folder::{FolderAge, FolderPath, FolderPlan, FolderRecord, Step};
 use meshwork_node::internals::admin::follow_erasures;
 use meshwork_node::internals::files::history_period;
+use meshwork_node::internals::transfer::OpeningFolder;
 use meshwork_store::file_value::INLINE_BYTES_MAX;
 use notify::RecommendedWatcher;
 use tokio::sync::watch;
@@ -20,19 +22,22 @@ use tokio::time::{Instant, sleep_until};
 
 use super::batch::{EndedBatch, EndedStep, run_batch};
 use super::busy_files::BusyFiles;
+use super::checks::ContentChecks;
+use super::content::id_of;
 use super::control::is_control;
 use super::copies::PossibleRenames;
 use super::deletions::UserDeletions;
 use super::erasure::FolderErasure;
 use super::follow::MeshFollower;
+use super::hidden_moves::STRAY;
 use super::hints::ChangeHints;
+use super::lending::is_lendable;
 use super::open::OpenFolder;
 use super::planning::Planning;
 use super::problem::{FolderFailure, NO_HOLDER, SyncFailure};
 use super::queue::{StepQueue, StepResult};
 use super::requests::{FolderRequest, FolderRequests, wish};
 use super::state::ScannedPart;
-use super::supply::ContentChecks;
 use super::{chosen, off_runtime, quota, repair, trash};
 
 /// The loop of an open folder.
@@ -82,6 +87,8 @@ struct RunnerTimes {
     plan_early: Instant,
     /// The least pause after the next plan. Files that it reads may still be changing.
     plan_pause: Duration,
+    /// When the subfolders that are left out are cleared, as long as they have files.
+    clear: Option<Instant>,
     upkeep: Instant,
     expiry: Instant,
 }
@@ -103,12 +110,15 @@ const STEP_SHORTENS: Duration = Duration::from_micros(200);
 /// The interval at which the quota and the records are looked at, and the same for the trash.
 const UPKEEP_EVERY: Duration = Duration::from_mins(5);
 const EXPIRY_EVERY: Duration = Duration::from_hours(24);
+/// The least pause after a subfolder could not be cleared.
+const CLEAR_AGAIN: Duration = Duration::from_secs(3);
 
 impl FolderRunner {
     pub(super) fn new(
         folder: Arc<OpenFolder>,
         options: SyncOptions,
         requests: Arc<FolderRequests>,
+        opening: Option<OpeningFolder>,
     ) -> Self {
         let now = Instant::now();
         let hints = ChangeHints::new(folder.folder.path());
@@ -124,7 +134,7 @@ impl FolderRunner {
             deletions: UserDeletions::default(),
             renames: PossibleRenames::default(),
             busy: BusyFiles::default(),
-            checks: ContentChecks::new(now),
+            checks: ContentChecks::new(now, opening),
             erasure: FolderErasure::default(),
             scanned_ns: None,
             writers: BTreeMap::new(),
@@ -136,6 +146,7 @@ impl FolderRunner {
                 plan: now,
                 plan_early: now,
                 plan_pause: PLAN_PAUSE,
+                clear: Some(now),
                 upkeep: now,
                 expiry: now,
             },
@@ -147,8 +158,12 @@ impl FolderRunner {
         let contents = self.folder.contents().ok();
         let mut cost = contents.as_ref().map(|it| it.traffic().follow_cost());
         let mut members = contents.as_ref().map(|it| it.follow_members());
+        let lender = self.folder.lender(Arc::clone(&self.hints));
+        if let Some(contents) = &contents {
+            contents.loans().add_lender(&lender);
+        }
         let mut damaged = contents.map(|it| it.store().follow_damaged());
-        self.checks.note_members(&self.folder).await;
+        self.checks.note_members(&self.folder);
         let mut erasures = follow_erasures(&self.folder.mesh);
         let supplier = spawn(repair::supply_neighbours(Arc::clone(&self.folder)));
         let failure = loop {
@@ -158,7 +173,10 @@ impl FolderRunner {
             let due = self.due_at();
             tokio::select! {
                 () = self.folder.stop.cancelled() => break FolderFailure::Stopped,
-                () = self.requests.news.notified() => self.times.is_outdated = true,
+                () = self.requests.news.notified() => {
+                    self.times.is_outdated = true;
+                    self.folder.is_working.store(true, Relaxed);
+                }
                 () = self.hints.added() => {}
                 Some(erasures) = erasures.next() => {
                     self.erasure = FolderErasure::new(erasures);
@@ -173,7 +191,7 @@ impl FolderRunner {
                 }
                 Some(Ok(())) = OptionFuture::from(members.as_mut().map(watch::Receiver::changed)) => {
                     self.times.is_outdated |= self.queue.retry_unreachable();
-                    self.checks.note_members(&self.folder).await;
+                    self.checks.note_members(&self.folder);
                 }
                 Some(ended) = self.checks.running.join_next() => if let Err(error) = ended {
                     break FolderFailure::Io(error.to_string());
@@ -205,6 +223,7 @@ impl FolderRunner {
             // Only a new session can read the older state.
             return Err(FolderFailure::Replaced);
         }
+        self.clear_left_out().await?;
         self.look_after().await?;
         self.take_requests()?;
         self.scan().await?;
@@ -217,7 +236,6 @@ impl FolderRunner {
             self.steps
                 .spawn_blocking(move || run_batch(&folder, number, steps));
         }
-        self.checks.begin_due(&self.folder);
         let looks_again = [
             self.times.look,
             self.deletions.due_at(),
@@ -232,7 +250,34 @@ impl FolderRunner {
         let mut state = self.folder.state.lock();
         (state.progress.files, state.progress.bytes) = self.queue.left();
         state.progress.is_at_rest = is_current && state.progress.files == 0;
-        state.progress.is_checking = !self.checks.is_idle(&state.doubted);
+        let is_working = !state.progress.is_at_rest || state.is_reading;
+        self.folder.is_working.store(is_working, Relaxed);
+
+        // No status may show the folder in sync between a request and its check.
+        state.progress.is_checking = true;
+        drop(state);
+        self.checks.begin_due(&self.folder);
+        let mut state = self.folder.state.lock();
+        let is_clearing = state.uncleared.iter().any(|it| it.1 != STRAY);
+        state.progress.is_checking = !self.checks.is_idle() || is_clearing;
+        Ok(())
+    }
+
+    /// Takes the subfolders that are left out from the disk, as far as other members have their files.
+    async fn clear_left_out(&mut self) -> Result<(), FolderFailure> {
+        if self
+            .times
+            .clear
+            .take_if(|at| *at <= Instant::now())
+            .is_some()
+        {
+            let folder = Arc::clone(&self.folder);
+            let begun = Instant::now();
+            if off_runtime(move || Ok(folder.clear_left_out())).await? > 0 {
+                self.times.clear =
+                    Some(Instant::now() + CLEAR_AGAIN.max(SCAN_PAUSES * begun.elapsed()));
+            }
+        }
         Ok(())
     }
 
@@ -266,7 +311,11 @@ impl FolderRunner {
             scan.map(|scan| self.scans_from().map_or(scan, |from| scan.max(from))),
         ];
         let due = due.into_iter().flatten();
-        let due = due.chain([times.upkeep, self.checks.due_at()]).min();
+        let due = due
+            .chain([times.upkeep])
+            .chain(self.checks.due_at())
+            .chain(times.clear)
+            .min();
         due.map_or(times.scan, |due| due.min(times.scan))
     }
 
@@ -471,6 +520,17 @@ impl FolderRunner {
                 %path, deleted = new.deleted.len(), of = new.of,
                 "a large part of a folder was deleted: see `meshwork folder status`"
             );
+
+            // The deleted files are no copies any more, although their records stay until the answer.
+            let rules = &self.folder.disk.rules;
+            let known = new
+                .deleted
+                .iter()
+                .filter_map(|it| state.records.agreed.get(&rules.slot(it)));
+            if let Ok(contents) = self.folder.contents() {
+                let long = known.filter(|it| is_lendable(&it.content));
+                long.for_each(|it| contents.review(id_of(&it.content)));
+            }
         }
         // Only a plan ends a join or a restore.
         let is_judging = state.past.age != FolderAge::Current && state.old_files.is_empty();
@@ -529,7 +589,9 @@ impl FolderRunner {
                 state.failed.insert(ended.path, failure.to_string());
                 match failure == SyncFailure::InUse {
                     true => StepResult::InUse,
-                    false if failure.is_unreachable() => StepResult::Unreachable,
+                    false if failure.is_unreachable() || failure == SyncFailure::LastCopy => {
+                        StepResult::Unreachable
+                    }
                     false => StepResult::Failed,
                 }
             }

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Read};
 
 use meshwork_base::locked::Locked;
-use meshwork_base::platform::{Beneath, DiskEntry, EntryType, disk_time, is_absent};
+use meshwork_base::platform::{Beneath, DiskEntry, EntryType, HAS_LINKS, disk_time, is_absent};
 use meshwork_folder::{Content, DiskFile, EntryKind, FileForm, FolderPath, PLACEHOLDER};
 use meshwork_node::internals::files::is_of_desktop;
 use tokio_util::sync::CancellationToken;
@@ -38,7 +38,7 @@ pub(super) struct FolderScan<'a> {
     pub(super) stop: &'a CancellationToken,
 }
 
-const LINK: &str = "links are not synced, and not followed";
+const LINK: &str = "links are not synced on this system, and not followed";
 const SPECIAL: &str = "only files are synced, no sockets, pipes or devices";
 const OTHER_DISK: &str = "another disk or volume is mounted here";
 const UNREADABLE: &str = "the user of the node may not look here";
@@ -229,9 +229,11 @@ impl FolderScan<'_> {
         }
         let reason = match entry.kind {
             EntryType::Directory => return below.push(path),
-            EntryType::File if path.as_bytes().len() > self.path_bytes_max => TOO_LONG,
-            EntryType::File => return self.add_file(path, entry, found),
-            EntryType::Symlink => LINK,
+            EntryType::File | EntryType::Symlink if path.as_bytes().len() > self.path_bytes_max => {
+                TOO_LONG
+            }
+            EntryType::Symlink if !HAS_LINKS => LINK,
+            EntryType::File | EntryType::Symlink => return self.add_file(path, entry, found),
             EntryType::Special => SPECIAL,
         };
         found.left_out.push((path, reason));

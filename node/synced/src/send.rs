@@ -178,11 +178,14 @@ impl OpenFolder {
 
     /// Reads a short file whose content is known.
     fn read_short(&self, new: &NewVersion) -> Result<Vec<u8>, SyncFailure> {
-        let source = self.folder.open_file(&new.file.path)?;
-        let mut content = Vec::new();
-        source
-            .take(new.content.bytes + 1)
-            .read_to_end(&mut content)?;
+        let mut content = self.read_link(&new.file)?.unwrap_or_default();
+        if content.is_empty() {
+            let source = self.folder.open_file(&new.file.path)?;
+            source
+                .take(new.content.bytes + 1)
+                .read_to_end(&mut content)?;
+        }
+
         match *blake3::hash(&content).as_bytes() == new.content.hash {
             true => Ok(content),
             false => Err(self.forget_content(new)),

@@ -14,15 +14,17 @@ use meshwork_folder::{
     Content, DiskFile, FileFacts, FileForm, FileMode, FolderHost, FolderPath, NewFile,
     placeholder_of, without_placeholder,
 };
-use meshwork_node::internals::files::time_of;
+use meshwork_node::internals::files::{FileEntry, time_of};
 use meshwork_node::{FileProgress, FileReader, Options};
+use meshwork_store::file_value::FileValue;
 use meshwork_store::internals::LentContent;
 use tokio::time::sleep;
 
 use super::content::{id_of, is_of, is_short};
 use super::control;
-use super::lending::PartialFile;
+use super::links::target_of;
 use super::open::OpenFolder;
+use super::patterns::has_patterns;
 use super::placeholder::text_of;
 use super::privacy::PrivateParts;
 use super::problem::SyncFailure;
@@ -134,13 +136,22 @@ impl OpenFolder {
             true => self.state.lock().private_parts(&new.name),
             false => PrivateParts::NONE,
         };
-        // The file is opened after this wait, so that a batch has only one short file open.
-        let (content, partial) =
-            match new.form == FileForm::Whole && new.to.marked_directory().is_none() {
-                true => Some(self.open_version(new).await?),
-                false => None,
+
+        // The file is opened after these waits, so that a batch has only one short file open.
+        let mut opened = None;
+        if new.form == FileForm::Whole && new.to.marked_directory().is_none() {
+            let (entry, version, history) = self.find_version(new).await?;
+            if let Some(target) = target_of(&version)
+                && let Some(link) = self.stage_link(new, target, private)?
+            {
+                return Ok(link);
             }
-            .unzip();
+
+            let partial = self.open_partial(&new.version.content).await?;
+            let target = partial.as_ref().map(|it| &*it.lent);
+            opened = Some((entry.open_with(&version, history, target).await?, partial));
+        }
+        let (content, partial) = opened.unzip();
         let (place, partial) = (self.new_place(), partial.flatten());
         let mut file = match &partial {
             // A separate handle also reports the errors that earlier flushes of the fetch have seen.
@@ -199,11 +210,48 @@ impl OpenFolder {
         [other_form, new.name.clone()].into_iter().find(has_name)
     }
 
-    /// Opens the content of a version in the mesh.
-    async fn open_version(
+    /// Creates a link, unless the disk has none. Ignore patterns in the form of a link would stop the sync.
+    fn stage_link(
         &self,
         new: &NewFile,
-    ) -> Result<(FileReader, Option<PartialFile>), SyncFailure> {
+        target: &[u8],
+        private: PrivateParts,
+    ) -> io::Result<Option<StagedFile>> {
+        let place = self.new_place();
+        self.folder.create_parents(&place)?;
+        if has_patterns(&new.name)
+            || !self
+                .folder
+                .create_link(&place, target, new.version.modified_ms)?
+        {
+            return Ok(None);
+        }
+
+        let temporary = TemporaryFile {
+            folder: Arc::clone(&self.folder),
+            place,
+            has_moved: false,
+        };
+        let entry = self
+            .folder
+            .entry(&temporary.place)?
+            .ok_or(io::ErrorKind::NotFound)?;
+        Ok(Some(StagedFile {
+            temporary,
+            facts: self.disk.facts(&entry),
+            form: FileForm::Whole,
+            modified_ns: entry.modified_ns,
+            is_settled: false,
+            private,
+            _lent: None,
+        }))
+    }
+
+    /// Finds a version in the mesh. The options are for a search of earlier versions in the history.
+    async fn find_version(
+        &self,
+        new: &NewFile,
+    ) -> Result<(FileEntry, FileValue, Option<Options>), SyncFailure> {
         let content = &new.version.content;
         if !is_short(content.bytes) && !new.is_fetched {
             // Opening a missing content would wake the links to its holders.
@@ -223,15 +271,13 @@ impl OpenFolder {
         }
         let (versions, _) = entry.versions().await?;
         let is_new = new.over.is_none() && versions.len() == 1;
-        let mut versions = versions.iter().map(|(_, file)| file);
+        let mut versions = versions.into_iter().map(|(_, file)| file);
         let version = versions.find(|file| is_of(file, content));
-        let version = version.ok_or(SyncFailure::Changed)?;
-        let partial = self.open_partial(content).await?;
-        let (history, target) = (
+        Ok((
+            entry,
+            version.ok_or(SyncFailure::Changed)?,
             (!is_new).then(Options::default),
-            partial.as_ref().map(|it| &*it.lent),
-        );
-        Ok((entry.open_with(version, history, target).await?, partial))
+        ))
     }
 
     /// Fetches a content, and writes it to a file.

@@ -7,15 +7,17 @@ use std::time::{Duration, SystemTime};
 use meshwork_folder::{
     AgreedFile, ChangedPaths, Content, DeletionQuestion, DiskFile, DiskRules, DiskTree, FileFacts,
     FileForm, FileVersion, FolderPath, FolderRecord, FolderRecords, MeshTree, OldFilesQuestion,
-    VersionId,
+    Subfolders, VersionId,
 };
 
+use meshwork_node::internals::transfer::FolderForm;
+use meshwork_store::content::ContentId;
+
 use super::change_times::ChangeTimes;
-use super::content::is_short;
+use super::content::{id_of, is_short};
 use super::lending::LendableFiles;
 use super::past::PastVersions;
 use super::privacy::PrivateParts;
-use super::supply::DoubtedContents;
 
 /// The trees of a folder, and the reasons why some files are not in sync.
 #[derive(Debug, Default)]
@@ -59,13 +61,16 @@ pub(super) struct FolderState {
     pub(super) made_private: BTreeSet<FolderPath>,
     /// The replica id of this node.
     pub(super) writer: [u8; 8],
-    /// The long contents that are not known to be safe.
-    pub(super) undelivered: BTreeSet<(FolderPath, Content)>,
-    /// The bytes of these contents that a safe place had at the last check.
-    pub(super) partly_delivered_bytes: u64,
+    /// The slots of the long files that are not known to be delivered, each with its problem if it has one.
+    pub(super) undelivered: BTreeMap<FolderPath, Option<String>>,
+    /// The files that are still on the disk although their subfolder is left out, with the reasons.
+    pub(super) uncleared: Vec<(FolderPath, String)>,
+    /// One of the other files in such subfolders.
+    pub(super) stray: Option<FolderPath>,
+    /// The contents whose files have come, changed or gone since the node was last told.
+    pub(super) changed_contents: Vec<ContentId>,
     /// Whether the node had no room for the copies of the latest files, so that the folder lends them.
     pub(super) lacks_room: bool,
-    pub(super) doubted: DoubtedContents,
     /// Whether the mesh has lost a version that the session of the folder has seen.
     pub(super) is_mesh_behind: bool,
     /// The old names of placeholders that have a new name already, and are deleted next.
@@ -221,11 +226,17 @@ impl ScannedPart {
 }
 
 impl FolderState {
-    pub(super) fn new(records: FolderRecords, past: PastVersions, writer: [u8; 8]) -> Self {
+    pub(super) fn new(
+        records: FolderRecords,
+        past: PastVersions,
+        writer: [u8; 8],
+        subfolders: Subfolders,
+    ) -> Self {
         let mut state = Self {
             records,
             past,
             writer,
+            lendable: LendableFiles::of(subfolders),
             ..Self::default()
         };
         for (slot, file) in &state.records.agreed {
@@ -233,6 +244,9 @@ impl FolderState {
             state.totals.count(file, u64::wrapping_add);
             state.past.add_file(file);
             state.lendable.add(slot, file);
+            if !is_short(file.content.bytes) {
+                state.undelivered.insert(slot.clone(), None);
+            }
         }
         state
     }
@@ -322,11 +336,11 @@ impl FolderState {
         match &record {
             FolderRecord::Agreed(file) => {
                 let slot = rules.slot(&file.path);
+                self.note_content(&slot, Some(file));
                 self.retire(&slot);
                 self.totals.count(file, u64::wrapping_add);
                 self.past.add_file(file);
                 self.lendable.add(&slot, file);
-                self.doubted.note_agreed(&slot, file, &self.records);
                 if self.records.placing.contains_key(&slot) {
                     self.note_change(&slot);
                     self.disk.files.insert(slot, as_found(file));
@@ -334,8 +348,8 @@ impl FolderState {
             }
             FolderRecord::Gone(path) => {
                 let slot = rules.slot(path);
+                self.note_content(&slot, None);
                 self.retire(&slot);
-                self.doubted.unconfirmed.remove(&slot);
                 let known = self.records.agreed.get(&slot);
                 if known.is_none_or(|known| known.is_leaving) {
                     self.note_change(&slot);
@@ -343,9 +357,44 @@ impl FolderState {
                 }
             }
             FolderRecord::Placing(file) => self.differing.add(&rules.slot(&file.path)),
-            FolderRecord::Sending(_) | FolderRecord::Cancelled(_) => {}
+            FolderRecord::Sending(sent) => {
+                self.lendable.add(&rules.slot(&sent.file.path), &sent.file)
+            }
+            FolderRecord::Cancelled(path) => self.end_sending(&rules.slot(path)),
         }
         self.records.apply(record, rules);
+    }
+
+    /// Notes the effect of the next record for a slot on the copies of contents.
+    fn note_content(&mut self, slot: &FolderPath, new: Option<&AgreedFile>) {
+        self.end_sending(slot);
+        let old = self.records.agreed.get(slot);
+        let offer = |it: &AgreedFile| (id_of(&it.content), it.facts, self.lendable.form_of(it));
+
+        let offers = [old.map(offer), new.map(offer)];
+        if offers.first() != offers.last() {
+            let lent = offers
+                .into_iter()
+                .flatten()
+                .filter(|it| it.2 != FolderForm::Absent);
+            self.changed_contents.extend(lent.map(|it| it.0));
+        }
+
+        match new.filter(|it| !is_short(it.content.bytes)) {
+            Some(new) if old.is_some_and(|it| it.content == new.content) => {}
+            Some(_) => drop(self.undelivered.insert(slot.clone(), None)),
+            None => drop(self.undelivered.remove(slot)),
+        }
+    }
+
+    /// Ends the loan of a file that was about to be written to the mesh.
+    fn end_sending(&self, slot: &FolderPath) {
+        if let Some(sent) = self.records.sending.get(slot) {
+            self.lendable.remove(slot, &sent.file);
+            if let Some(known) = self.records.agreed.get(slot) {
+                self.lendable.add(slot, known);
+            }
+        }
     }
 
     /// Updates the tree of the mesh after a write of the folder, which has replaced some versions
@@ -370,14 +419,6 @@ impl FolderState {
             return;
         }
         let name = self.shared(name);
-        for old in before {
-            self.undelivered.remove(&(name.clone(), old.content));
-        }
-        let own = versions
-            .iter()
-            .filter(|it| it.id.writer == self.writer && !is_short(it.content.bytes));
-        self.undelivered
-            .extend(own.map(|it| (name.clone(), it.content)));
         self.differing.add(&name);
         versions.shrink_to_fit();
         match versions.is_empty() {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use meshwork_folder::OldFilesQuestion;
 use serde::{Deserialize, Serialize};
 
+use super::hidden_moves::STRAY;
 use super::list::ListedFolder;
 use super::open::OpenFolder;
 use super::problem::FolderFailure;
@@ -43,6 +44,12 @@ pub struct FolderStatus {
     /// placeholders.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_bytes: Option<u64>,
+    /// If present, all other subfolders are left out on this machine.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub only: Vec<String>,
+    /// The subfolders that are left out on this machine.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub without: Vec<String>,
     /// Whether the system reports changed files. Otherwise only scans find them.
     pub watched: bool,
     /// The interval between two scans of the whole folder.
@@ -60,8 +67,8 @@ pub struct FolderStatus {
     /// `(offline)` or `(no room)` if that applies. Absent if any member will do.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits_for: Vec<String>,
-    /// Whether the node had no room for a second copy of the latest files. Other members fetch them from
-    /// the folder, and a version that is replaced before that is lost.
+    /// Whether the node had no room for a copy of the latest files that it edited or wrote offline. A version
+    /// that is replaced before another member has fetched it is lost.
     #[serde(default)]
     pub without_copies: bool,
     /// Whether the node has found a restored backup within the last day, and has kept the newer files.
@@ -179,6 +186,8 @@ impl FolderStatus {
             left_bytes: 0,
             on_demand: listed.on_demand,
             quota_bytes: listed.quota_bytes,
+            only: listed.only.clone(),
+            without: listed.without.clone(),
             watched: false,
             scan_seconds: 0,
             undelivered: false,
@@ -215,12 +224,14 @@ impl FolderStatus {
         });
         let conflicts = conflicts.map(|(name, _)| name.to_string());
         let failed = state.failed.iter();
+        let failed = failed.chain(state.uncleared.iter().map(|it| (&it.0, &it.1)));
         let failed = failed.map(|(path, reason)| (path, reason.as_str()));
         let left_out = state.left_out.iter();
         let left_out = left_out.map(|(path, reason)| (path, *reason));
-        let unsupplied = state.doubted.unconfirmed.iter();
+        let unsupplied = state.undelivered.iter();
         let unsupplied = unsupplied.filter_map(|(path, reason)| Some((path, reason.as_deref()?)));
-        let problems = failed.chain(unsupplied).chain(left_out);
+        let stray = state.stray.iter().map(|path| (path, STRAY));
+        let problems = failed.chain(stray).chain(unsupplied).chain(left_out);
         let problem_count = problems.clone().count() as u64;
         let problems = problems.map(|(path, reason)| FileProblem {
             file: path.to_string(),

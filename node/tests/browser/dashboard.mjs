@@ -409,10 +409,12 @@ const checks = {
     const sent = [];
     const [me, tower, phone] = meshOf(3)('status').status.members;
     const gone = { ...phone, state: 'down', connected: false, link: undefined, for_seconds: 90000 };
+    const lost = { ...gone, for_seconds: 400000, holds_up: 9 };
     for (const [inStatus, headline, cure] of [
       [{ members: [me, { ...tower, lag_deltas: 0 }] }, 'Everything is in sync.'],
       [{ members: [me, { ...tower, lag_deltas: 0 }, gone] }, 'In sync, except phone.'],
-      [{ members: [me, tower, { ...gone, holds_up: 9 }] }, 'phone has been offline for 25 h. 9 partitions wait for it.', 'Remove it'],
+      [{ members: [me, tower, { ...gone, holds_up: 9 }] }, 'phone has been offline for 25 h. 9 partitions wait for it.'],
+      [{ members: [me, tower, lost] }, 'If it is gone for good, remove it.', 'Remove it'],
       [{ members: [me, tower, phone] }, 'Sending 12 changes (48 kB) to tower.'],
       [{ isolated: true }, 'This node reaches no other member.', 'Find the cause'],
       [{ isolated: true, store_failure: 'the disk is full', store: { bytes_needed: 5e6 } }, 'This node refuses writes: the disk is full. Free 5.0 MB'],
@@ -428,7 +430,6 @@ const checks = {
       await page.unrouteAll();
     }
     // The button stays with the member that it names.
-    const lost = { ...gone, holds_up: 9 };
     const other = { ...lost, id: tower.id, name: 'tower' };
     await openMesh(page, 2, { inStatus: { members: [me, lost] } }, sent);
     await shows(page, '#headline', 'phone has been offline');

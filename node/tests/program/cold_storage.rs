@@ -185,7 +185,7 @@ fn a_film_passes_a_server_with_less_room_and_outlasts_a_change_of_the_nas() {
     assert_eq!(tier(cloud, "films/long"), "cold");
 
     let (_, message) = sites["nas"].fails(&["leave", "--yes"]);
-    assert!(message.contains("cold storage stays"), "{message}");
+    assert!(message.contains("1 file: films/long"), "{message}");
     let mut heir = set_up(&["join", &cloud.invite(), "--name", "heir", "--cold"]);
     heir.up();
     sites["nas"].until_shown(&["status"], "heir      cold");
@@ -206,6 +206,9 @@ fn a_folder_on_a_laptop_without_room_syncs_without_a_second_copy() {
     }
     desk.wait();
     assert!(held_bytes(&desk.site) < MIB);
+
+    desk.write("0.jpg", photo(9, MIB));
+    desk.wait();
     let status = ["folder", "status", desk.path()];
     desk.site.shows(&status, "no room for a second copy");
 
@@ -265,4 +268,51 @@ fn a_folder_sends_no_confirmed_photo_again_while_the_cold_storage_sleeps() {
     desk.wait();
     assert!(held_bytes(&sites["cloud"]) <= before + 2 * MIB);
     assert!(get(&sites["cloud"], "photos/album/new.jpg") == photo(100, MIB));
+}
+
+#[test]
+#[ignore = "long"]
+fn a_film_of_a_full_laptop_reaches_the_nas_which_then_serves_it_alone() {
+    let mut sites = household();
+    let mut desk = Desk::new(sites.remove("laptop").unwrap(), &[]);
+    let mut nas = sites.remove("nas").unwrap();
+    let film = photo(7, 200 * MIB);
+    nas.stop();
+    desk.write("film", &film);
+    desk.write("note", "short");
+    desk.site
+        .until_shown(&["files", "ls", "photos/album/"], "film");
+
+    // The restarted laptop has to hash the film again.
+    desk.restart_with("");
+    nas.up();
+    desk.wait();
+    assert!(held_bytes(&desk.site) < MIB);
+
+    nas.until_shown(&["keep"], "photos");
+    drop((desk, sites));
+    nas.until_shown(&["files", "ls", "photos/album/"], "note");
+    assert!(get(&nas, "photos/album/film") == film);
+}
+
+#[test]
+#[ignore = "long"]
+fn deleted_films_leave_the_room_of_a_full_server_to_new_ones() {
+    let mut cloud = set_up(&["init", "--mesh", "home", "--name", "cloud", "--server"]);
+    start("cloud", &mut cloud);
+    let mut laptop = set_up(&["join", &cloud.invite(), "--name", "laptop"]);
+    start("laptop", &mut laptop);
+    let desk = Desk::new(laptop, &[]);
+
+    // The second film fits only in the place of the first, and the cache is too small for that one.
+    for number in 0..2 {
+        desk.sh("rm -f film*");
+        desk.write(&format!("film{number}"), photo(number, 100 * MIB));
+        desk.wait();
+    }
+    eventually("the earlier film goes", || {
+        (held_bytes(&cloud) < 101 * MIB).then_some(())
+    });
+    drop(desk);
+    assert!(get(&cloud, "photos/album/film1") == photo(1, 100 * MIB));
 }

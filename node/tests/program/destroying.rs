@@ -286,7 +286,7 @@ fn a_script_sees_each_loss_and_has_to_confirm_it() {
     ] {
         ok(&site, line);
     }
-    ok(&site, "namespace set notes --history 30d");
+    ok(&site, "namespace set notes --history 1year");
 
     ok(&site, "queue push mail letter");
     let worker = start(&site, "queue work mail --attempts 1 -- false");
@@ -306,8 +306,8 @@ fn a_script_sees_each_loss_and_has_to_confirm_it() {
 
     let commands = [
         ("history notes/a --purge", "1 earlier value"),
-        ("namespace set notes --history usual", "instead of 30days"),
-        ("namespace set gone --history 0", "instead of 7days"),
+        ("namespace set notes --history usual", "instead of 1year"),
+        ("namespace set gone --history 0", "instead of 30days"),
         ("namespace set notes --expires 1h", "deleted 1h later"),
         ("queue drop mail 1", "letter"),
         ("folder trash album --empty", "photo"),

@@ -1,5 +1,6 @@
 //! Tests `meshwork erase`.
 
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 
@@ -28,6 +29,11 @@ fn an_erased_prefix_leaves_a_member_that_returns_with_edits() {
         ann.site.ok(&["put", key, "SECRET", "--level", "all"]);
     }
     eventually("the files arrive", || (bob.tree().len() == 3).then_some(()));
+    // The data folder has no copy of a synced file.
+    let stored = ann.site.path("stored");
+    fs::write(&stored, "SECRET film ".repeat(30_000)).unwrap();
+    ann.site.ok(&["files", "put", "app/eve/film", &stored]);
+    ann.site.ok(&["sync", "--wait", "1m"]);
     assert!(contains(&ann.site.folder(), "SECRET film"));
     bob.site.stop();
     let erase = ["erase", "app/eve/", "photos/album/eve/", "--yes"];

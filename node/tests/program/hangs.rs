@@ -228,6 +228,11 @@ fn a_server_that_is_cut_off_marks_its_watches_and_its_batches() {
         "cat",
     ];
     one.ok(&consume);
+    let query = ["query", "notes", "SELECT 1", "--json"];
+    one.ok(&["view", "create", "notes"]);
+    eventually("SQL is up to date", || {
+        (one.json(&query)["stale"] != true).then_some(())
+    });
 
     let printed = one.path("watch");
     let mut watch = one.command(&["watch", "events/"]);
@@ -248,6 +253,7 @@ fn a_server_that_is_cut_off_marks_its_watches_and_its_batches() {
     until_printed("too few replicas");
     let (_, page) = get(&one, "/v1/consumers/readers/a?prefix=events/");
     assert_eq!(page["stale"], true);
+    assert_eq!(one.json(&query)["stale"], true);
 
     // Entries of the other server could have come and gone.
     eventually("the consumer reports a gap", || {

@@ -475,15 +475,19 @@ fn nothing_outside_of_the_folder_is_touched() {
     fs::write(outside.join("secret"), "1").unwrap();
     one.write("photo", "2");
     symlink(&outside, one.album.join("link")).unwrap();
-    until_equal_without_links(&desks);
-    let status = one.site.ok(&["folder", "status"]);
-    assert!(status.contains("link: links are not synced"), "{status}");
-    // The other machine has files below a name that is a link here.
-    two.write("link/secret", "changed");
+    eventually("the link has arrived", || {
+        two.album.join("link").is_symlink().then_some(())
+    });
+
+    // The mesh has files below a name that is a link on both machines.
+    let photo = one.album.join("photo");
+    let below = "photos/album/link/secret";
     one.site
-        .until_shown(&["files", "ls", "photos/"], "link/secret");
-    eventually("the sync is at rest", || {
-        (one.status()["state"] == "synced").then_some(())
+        .ok(&["files", "put", below, photo.to_str().unwrap()]);
+    two.write("last", "3");
+    eventually("both have seen the file", || {
+        let is_at_rest = |desk: &Desk| desk.status()["state"] == "synced";
+        (one.album.join("last").exists() && desks.iter().all(is_at_rest)).then_some(())
     });
     assert_eq!(fs::read(outside.join("secret")).unwrap(), b"1");
 
@@ -498,14 +502,6 @@ fn nothing_outside_of_the_folder_is_touched() {
     sync(&outside.join("a/b"), 4, "there is no folder");
     let other = ["folder", "sync", one.path(), "films/"];
     one.site.refuses(&other, 6, "photos/album/");
-}
-
-/// Waits until both folders have the file `photo`.
-fn until_equal_without_links(desks: &[Desk; 2]) {
-    eventually("both have the photo", || {
-        let has_photo = |desk: &Desk| desk.album.join("photo").is_file();
-        desks.iter().all(has_photo).then_some(())
-    });
 }
 
 #[test]

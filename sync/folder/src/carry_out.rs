@@ -338,6 +338,10 @@ fn show<H: FolderHost>(
             continue;
         };
         let found = host.staged(&staged, &new.to);
+        // A placeholder remembers that its file was freed, so that the node takes no copy of it again.
+        let whole = without_placeholder(&new.to).and_then(|it| host.agreed(&it));
+        let wish = whole.and_then(|it| it.wish).filter(|it| *it == new.form);
+
         let file = AgreedFile {
             path: new.to,
             name: new.name,
@@ -345,7 +349,7 @@ fn show<H: FolderHost>(
             content: new.version.content,
             facts: found.facts,
             form: new.form,
-            wish: None,
+            wish,
             is_leaving: false,
             // The user may change the file within the tick of the clock in which it was last
             // changed.

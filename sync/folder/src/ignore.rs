@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ::ignore::gitignore::{Gitignore, GitignoreBuilder};
 use icu_normalizer::ComposingNormalizerBorrowed;
 
-use crate::FolderPath;
+use crate::{FolderPath, Subfolders};
 
 /// The patterns of a folder and of its directories, with the usual ones for files that no other
 /// machine needs.
@@ -17,6 +17,7 @@ use crate::FolderPath;
 pub struct IgnoreRules {
     top: Arc<Patterns>,
     nested: BTreeMap<FolderPath, Arc<Patterns>>,
+    subfolders: Subfolders,
 }
 
 /// The patterns of one directory.
@@ -74,7 +75,14 @@ impl IgnoreRules {
         Self {
             top: Arc::new(Patterns::new(USUAL, text)),
             nested: BTreeMap::new(),
+            subfolders: Subfolders::default(),
         }
+    }
+
+    /// Also ignores the subfolders that this machine leaves out. No pattern exempts them.
+    #[must_use]
+    pub fn with_subfolders(self, subfolders: Subfolders) -> Self {
+        Self { subfolders, ..self }
     }
 
     /// Replaces the patterns of a directory, or with `None` those of the folder itself.
@@ -125,6 +133,10 @@ impl IgnoreRules {
     /// Whether the patterns fit an entry of a folder that is itself synced.
     #[must_use]
     pub fn ignores_entry(&self, path: &FolderPath, kind: EntryKind) -> bool {
+        if self.subfolders.leaves_out(path, kind) {
+            return true;
+        }
+
         let path = path.as_bytes();
         let slashes = (0..path.len())
             .rev()

@@ -50,6 +50,7 @@ mod path;
 mod plan;
 mod records;
 mod step;
+mod subfolders;
 mod trees;
 
 pub use carry_out::{FileMode, FolderHost, carry_out};
@@ -63,6 +64,7 @@ pub use plan::{
 };
 pub use records::{FolderRecord, FolderRecords, RestoredRecords, SentFile};
 pub use step::{MovedFile, NewFile, NewVersion, Removal, Step};
+pub use subfolders::Subfolders;
 pub use trees::{
     AgreedFile, Content, DiskFile, DiskTree, FileFacts, FileForm, FileVersion, FolderRules,
     MeshTree, ShownVersion, VersionId,

@@ -95,6 +95,8 @@ const WALK_PERIOD: Duration = Duration::from_secs(3_600);
 
 /// The same after a walk that had no room to rewrite the log.
 const WALK_RETRY: Duration = Duration::from_secs(60);
+/// The limit for the log of short states, whose indexes stay in memory.
+const LOG_BYTES_MAX: u64 = 256 << 20;
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -135,7 +137,7 @@ impl History {
     }
 
     const fn exceeds(&self, bytes: u64) -> bool {
-        self.bytes + self.log.bytes > bytes
+        self.bytes + self.log.bytes > bytes || self.log.bytes > LOG_BYTES_MAX
     }
 
     pub(crate) const fn is_walking(&self) -> bool {
@@ -152,7 +154,7 @@ impl History {
         if content_bytes(object) > 0 {
             return (removes(object, delta) && io.check_room(0).is_ok()).then_some(true);
         }
-        let quarter = io.config.history_bytes_max / 4;
+        let quarter = io.config.history_bytes_max.min(LOG_BYTES_MAX) / 4;
         let share = if self.exceeds(3 * quarter) {
             signed(quarter)
         } else {
@@ -228,7 +230,7 @@ impl History {
             minute: io.minute(),
             day_ms: io.day_ms(),
             is_expired: io.is_expired(&entry.object),
-            bytes_max: io.config.history_bytes_max / 4,
+            bytes_max: io.config.history_bytes_max.min(LOG_BYTES_MAX) / 4,
             has_room: io.check_room(2 * bytes).is_ok(),
             by_quota: self.fits_quota(key, &entry.object, delta, io),
         };
@@ -493,6 +495,10 @@ impl History {
         if !self.exceeds(bytes_max) || !io.journal.is_durable(self.batch) {
             return Ok(());
         }
+        if self.log.bytes > LOG_BYTES_MAX {
+            return self.log.shrink(LOG_BYTES_MAX, u64::MAX, io).map(drop);
+        }
+
         let page = aged(self.shrunk.as_deref(), io)?;
         if page.is_empty() {
             // A record that was not durable yet may lie before the cursor.

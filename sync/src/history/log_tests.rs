@@ -133,7 +133,7 @@ fn the_history_matches_a_model_through_purges_crashes_and_refused_batches() {
             }
             durable = model;
         }
-        at_minute(&mut here, 20_000);
+        at_minute(&mut here, 50_000);
         collect(&mut here);
         assert_eq!(
             (records(&here, b"past"), here.node.history.log.bytes),

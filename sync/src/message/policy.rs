@@ -48,7 +48,7 @@ impl Policy {
     pub(crate) const COPIES: u16 = 7;
 
     /// The time for which superseded states are kept: milliseconds in eight bytes, big-endian.
-    /// Without a value, it is a week.
+    /// Without a value, it is 30 days.
     pub(crate) const HISTORY: u16 = 9;
 
     /// The number of members that hold the content of each file, in one byte. Without a value,
@@ -132,7 +132,7 @@ impl Policy {
 
     /// The time for which deleted and overwritten values can be restored.
     ///
-    /// Zero disables the history, and `None` stands for a week.
+    /// Zero disables the history, and `None` stands for 30 days.
     #[must_use]
     pub fn history(&self) -> Option<Duration> {
         let ms = self.said(Self::HISTORY)?.try_into().ok()?;

@@ -254,4 +254,4 @@ pub fn is_kept_by_nodes(namespace: &str) -> bool {
 }
 
 /// How long superseded states are kept if their namespace has no setting for this.
-pub(super) const KEPT_FOR: Duration = Duration::from_secs(7 * 24 * 3_600);
+pub(super) const KEPT_FOR: Duration = Duration::from_hours(30 * 24);

@@ -36,7 +36,7 @@ pub enum NamespaceSetting {
     /// mirror the whole namespace.
     Copies(Option<u8>),
     /// The time for which deleted and overwritten values can be restored. Zero disables the
-    /// history, and `None` stands for a week.
+    /// history, and `None` stands for 30 days.
     History(Option<Duration>),
     /// The number of members that hold the content of each file of more than 64 KiB, 1 to 8. `None`
     /// stands for two.

@@ -107,6 +107,20 @@ impl Replication {
     }
 }
 
+/// Returns the changes of this node's own copies since a cursor. Without one, it returns the present place.
+///
+/// # Errors
+/// [`LostPlace`] if the changes are unknown.
+pub fn changed_here(
+    engine: &Replication,
+    prefix: &Prefix,
+    since: Option<Cursor>,
+) -> Result<ChangedSince, LostPlace> {
+    let watch = &engine.node.watch;
+    let since = since.or_else(|| watch.cursor(0));
+    watch.changed_since(prefix, since.ok_or(LostPlace::Forgotten)?, 0)
+}
+
 /// Like [`Replication::changed_since`], but a change of connections ends no cursor. The result lacks
 /// the changes that unreachable members could not report.
 ///

@@ -360,13 +360,13 @@ fn a_node_that_has_just_joined_asks_the_members_that_it_reaches() {
 }
 
 #[test]
-fn a_week_is_kept_where_nothing_else_is_said() {
+fn thirty_days_are_kept_where_nothing_else_is_said() {
     let mut sim = Sim::new(1, 1, Config::default());
     sim.nodes[0].view = crate::sim::view([0]);
     sim.start(0);
     put(&mut sim, 0, "notes/a", b"x");
     delete(&mut sim, 0, "notes/a");
-    sim.run_for(6 * DAY);
+    sim.run_for(29 * DAY);
     assert_eq!(kept(&mut sim, 0, "notes/a"), texts(&[("x", true)]));
     sim.run_for(DAY);
     assert!(versions(&mut sim, 0, "notes/a").is_empty());

@@ -413,7 +413,8 @@ impl<'a> Restoring<'a> {
         let (content_bytes, missing) = self.file_contents()?;
         self.keys.flush_files(&missing)?;
         let files = missing.iter().filter_map(|it| self.keys.contents.get(it));
-        let mut lacks = Vec::from_iter(files.flatten().map(|file| format!("the content of {file}")));
+        let mut lacks =
+            Vec::from_iter(files.flatten().map(|file| format!("the content of {file}")));
         let (head, only, mode) = (self.backup.head(), self.only, self.mode);
         if let Some(bytes) = &head.strong {
             let plan = StrongPlan {

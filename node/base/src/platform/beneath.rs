@@ -150,6 +150,23 @@ impl Beneath {
             .open_file(path.file_name(), FileUse::Create)
     }
 
+    /// Returns the target of a symbolic link, which is not followed.
+    pub fn read_link(&self, path: &FolderPath) -> io::Result<Vec<u8>> {
+        self.parent(path)?.read_link(path.file_name())
+    }
+
+    /// Creates a symbolic link with a date in milliseconds since 1970. Returns `false` if the disk or the
+    /// system has no links.
+    pub fn create_link(
+        &self,
+        path: &FolderPath,
+        target: &[u8],
+        modified_ms: i64,
+    ) -> io::Result<bool> {
+        self.parent(path)?
+            .create_link(path.file_name(), target, modified_ms)
+    }
+
     /// Creates a file in the place of one that an earlier run has left.
     pub fn create_anew(&self, path: &FolderPath) -> io::Result<File> {
         if self.entry(path)?.is_some() {
@@ -244,7 +261,13 @@ impl Beneath {
 
     /// Takes all access to a file or folder from the users outside of an audience.
     pub fn restrict(&self, path: &FolderPath, audience: FileAudience) -> io::Result<()> {
-        if audience == FileAudience::All {
+        let is_link = || {
+            Ok::<_, io::Error>(
+                self.entry(path)?
+                    .is_some_and(|it| it.kind == EntryType::Symlink),
+            )
+        };
+        if audience == FileAudience::All || is_link()? {
             return Ok(());
         }
         self.parent(path)?.restrict(path.file_name(), audience)

@@ -78,6 +78,9 @@ pub use {
     },
 };
 
+/// Whether each user may create symbolic links.
+pub const HAS_LINKS: bool = !cfg!(windows);
+
 /// The advice for unreachable members, on a system that can deny a program the local network.
 pub const LOCAL_NETWORK_ADVICE: Option<&str> = match cfg!(target_os = "macos") {
     true => Some(

@@ -228,8 +228,7 @@ impl Diagnosis {
         }
         let is_missing = |member: &TriedMember| !member.linked && !member.answers();
         if let Some(off) = self.names(|member| is_missing(member) && member.state == "down") {
-            let name = if off.contains(", ") { "NAME" } else { &off };
-            advice.push(format!("{off}: down, no member has heard from it for a while. Start it, or check its network. If it is lost for good: `meshwork members remove {}`", shell_word(name)));
+            advice.push(format!("{off}: down, no member has heard from it for a while. Start it, or check its network"));
         }
         if let Some(silent) = self.names(|member| member.linked && member.state == "down") {
             advice.push(format!("{silent}: connected, but down, because its messages do not arrive. Check that its process runs, and that the network passes large packets: a tunnel often needs a lower MTU"));
@@ -414,7 +413,7 @@ mod tests {
             ..member("b", [false; 3])
         };
         assert!(advice(vec![off.clone()]).contains("online"));
-        assert!(advice(vec![well.clone(), off]).contains("for good"));
+        assert!(advice(vec![well.clone(), off]).ends_with("Start it, or check its network"));
         let silent = TriedMember {
             state: "down",
             ..member("b", [true; 3])

@@ -8,6 +8,7 @@ use meshwork_protocol::internals::survey_tiers;
 use meshwork_protocol::{MemberStatus, RoomOffer};
 use serde::{Deserialize, Serialize};
 
+use crate::copies::census::copy_totals;
 use crate::mesh::Mesh;
 use crate::transfer::figures::RoomUsage;
 
@@ -80,7 +81,9 @@ impl Mesh {
             usage: usages.next().flatten(),
         });
 
-        let mut report = RoomReport::of(members.collect(), status.files.short);
+        let totals = copy_totals(self).await.unwrap_or_default();
+        let short_files = totals.short + totals.lost + totals.unknown;
+        let mut report = RoomReport::of(members.collect(), short_files.max(status.files.short));
         if !tiers.cold.is_empty() && !tiers.older.is_empty() {
             let older = Vec::from_iter(tiers.older.iter().map(name_of)).join(", ");
             report.problems.push(format!(
@@ -107,12 +110,8 @@ impl Mesh {
 }
 
 impl RoomReport {
-    /// Sums the members up, for a node that has this number of contents with too few copies.
-    fn of(members: Vec<MemberSpace>, short_here: u64) -> Self {
-        // Several members may count the same content, so a sum would exaggerate.
-        let counts = members.iter().filter_map(|it| Some(it.usage?.short));
-        let short_files = counts.fold(short_here, u64::max);
-
+    /// Sums the members up, for a mesh that has this number of contents with too few copies.
+    fn of(members: Vec<MemberSpace>, short_files: u64) -> Self {
         let names = |is_meant: fn(&MemberSpace) -> bool| {
             let meant = members.iter().filter(|it| is_meant(it));
             Vec::from_iter(meant.map(|it| it.name.as_str())).join(", ")

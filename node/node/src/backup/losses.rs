@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::archives::{ArchiveStatus, archive_statuses};
 use super::last_saved::{LastSaved, REPEATED_MS};
-use crate::holders::map::COPIES;
+use crate::copies::census::{CopyTotals, copy_totals};
+use crate::copies::map::COPIES;
 use crate::mesh::Mesh;
-use crate::mesh::serving::unsafe_contents;
 use crate::setup::settings::backup::BackupSettings;
 
 /// The losses that one part of the data survives, as this node sees the mesh.
@@ -30,12 +30,16 @@ pub struct LossAnswer {
     pub advice: Option<String>,
     /// The ids of the members that make this answer worse if they leave.
     pub depends_on: Vec<String>,
+    /// For `files`: the contents by the state of their copies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub contents: Option<CopyTotals>,
 }
 
 /// A daily backup is never older.
 const RECENT_MS: u64 = 25 * 3_600_000;
 
-/// Returns the answer for each part. `strong` is left out if the mesh has no strong group.
+/// Returns the answer for each part. `strong` is left out if the mesh has no strong group, and `files` on a
+/// limited member, which may not read the records of their copies.
 pub async fn loss_answers(
     mesh: &Mesh,
     status: &Status,
@@ -61,10 +65,9 @@ pub async fn loss_answers(
         (
             backup(node, me, clock, &archives),
             copies.map(usize::from).fold(COPIES, usize::min),
-            node.survey_room(clock.now).offers,
         )
     });
-    let Some((mut backup, file_copies, offers)) = facts.await else {
+    let Some((mut backup, file_copies)) = facts.await else {
         return Vec::new();
     };
     backup.survives *= replicas.members.len();
@@ -73,21 +76,10 @@ pub async fn loss_answers(
     if settings.is_some_and(|it| it.backup_to.is_some()) {
         backup.advice = Some(NO_FOLLOWER.into());
     }
-    let mut files = files(status, replicas, file_copies);
-    // The members with the only copies may sleep, so the answer follows from the offers alone.
-    let open = offers
-        .iter()
-        .filter(|it| it.room.mib > 0 && !it.room.is_full);
-    if open.count() < file_copies && offers.iter().any(|it| it.room.is_full) {
-        files.note_missing_copies("too few members have room for their copies");
-    }
-    let not_safe = unsafe_contents(mesh).count;
-    if has_server && not_safe > 0 {
-        files.text += &format!("; contents that no server has yet: {not_safe}");
-    }
-    let parts = [keys(status, replicas), files];
-    parts
+    let files = files(mesh, status, replicas, file_copies).await;
+    [keys(status, replicas)]
         .into_iter()
+        .chain(files)
         .chain(strong(status))
         .chain([backup])
         .collect()
@@ -106,15 +98,6 @@ impl LossAnswer {
             survives: copies.saturating_sub(1),
             text,
             ..Self::default()
-        }
-    }
-
-    /// Withdraws the promise of the answer for files, because some of them lack copies.
-    pub fn note_missing_copies(&mut self, reason: &str) {
-        if self.part == "files" && self.survives > 0 {
-            self.survives = 0;
-            self.text =
-                format!("some files may not survive the loss of a machine, because {reason}");
         }
     }
 
@@ -159,26 +142,83 @@ fn keys(status: &Status, replicas: &Availability) -> LossAnswer {
     answer
 }
 
-fn files(status: &Status, replicas: &Availability, wanted: usize) -> LossAnswer {
-    let (holders, alone) = (storing(status), status.files.alone);
-    let mut answer = LossAnswer::of_copies(
-        "files",
-        "files",
-        if alone > 0 {
-            1
-        } else {
-            wanted.min(holders.len()).min(replicas.running_least)
-        },
-    );
-    if holders.len() > 1 && alone > 0 {
-        answer.text += &format!("; contents on this node without a reachable second copy: {alone}");
-    } else if wanted == 1 {
-        answer.text += ", because a namespace keeps one copy of each";
+async fn files(
+    mesh: &Mesh,
+    status: &Status,
+    replicas: &Availability,
+    wanted: usize,
+) -> Option<LossAnswer> {
+    let contents = copy_totals(mesh).await?;
+    let holders = storing(status);
+
+    // The records lack a content until the reference of its file has reached them.
+    let owed = mesh
+        .running
+        .contents
+        .as_ref()
+        .map_or(0, |it| it.owed().count(None));
+    let alone = status.files.alone.max(owed as u64);
+    let least = contents.copies_least.unwrap_or(wanted);
+    let least = if alone > 0 { least.min(1) } else { least };
+
+    // The names and the short files are keys.
+    let copies = least
+        .min(wanted)
+        .min(holders.len())
+        .min(replicas.running_least);
+    let mut answer = LossAnswer::of_copies("files", "files", copies);
+    answer.contents = Some(contents);
+    answer.note_contents(holders.len(), alone);
+    if wanted == 1 && answer.advice.is_none() {
+        answer.text += "; a namespace keeps one copy of each";
     }
+
     if holders.len() <= wanted {
         answer.depends_on = holders;
     }
-    answer
+    Some(answer)
+}
+
+impl LossAnswer {
+    /// Names the contents that are not safe, in a mesh with this number of running holders.
+    fn note_contents(&mut self, holders: usize, alone: u64) {
+        let totals = self.contents.unwrap_or_default();
+        let doubt = if totals.uncounted_partitions > 0 {
+            Some("no up-to-date replica has counted their copies")
+        } else if totals.copies_least == Some(0) {
+            Some("some of them have no recorded copy")
+        } else {
+            None
+        };
+        if let Some(doubt) = doubt {
+            self.survives = 0;
+            self.text = format!("files may not survive the loss of a machine, because {doubt}");
+        }
+        if totals.lost > 0 {
+            self.text = format!(
+                "files are LOST: no member has the content of {} of them",
+                totals.lost
+            );
+            self.advice = Some(LOST_FILES.into());
+        }
+
+        let others = totals.short.saturating_sub(totals.single);
+        let counts = [
+            (
+                totals.single.max(alone) * u64::from(holders > 1 || totals.single > alone),
+                "with only one copy",
+            ),
+            (others, "with fewer copies than required"),
+            (totals.unknown, "with unknown copies"),
+            (
+                totals.undelivered.saturating_sub(totals.lost),
+                "that no server has yet",
+            ),
+        ];
+        for (count, which) in counts.into_iter().filter(|it| it.0 > 0) {
+            self.text += &format!("; contents {which}: {count}");
+        }
+    }
 }
 
 fn strong(status: &Status) -> Option<LossAnswer> {
@@ -284,5 +324,6 @@ fn backup(node: &Node, me: NodeId, clock: Clock, archives: &[ArchiveStatus]) -> 
     }
 }
 
+const LOST_FILES: &str = "let the machine that had them join again with its data folder, or run `meshwork restore`. `meshwork files ls --long` shows them as `nowhere`";
 const BACK_UP: &str = "run `meshwork backup --to ARCHIVE`, or set `backup_to` on a server";
 const NO_FOLLOWER: &str = "`backup_to` is set, but no follower runs: restart the node, or call `ArchivePlan::follow` in an embedded one";

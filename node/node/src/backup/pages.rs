@@ -11,8 +11,8 @@ use meshwork_sync::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::copies::uses::CONTENT;
 use crate::driver::NodeRequest;
-use crate::files::references::CONTENT;
 use crate::mesh::{Mesh, Options, RequestError};
 
 pub(crate) type ExportResult<T> = Result<T, RequestError<ReadError>>;

@@ -43,6 +43,12 @@ pub enum RemoveError {
     /// The number of members with a record has reached its limit.
     #[error("there are already too many limited and removed members")]
     Full,
+    /// No other member is known to have the content of some files. Nothing changed.
+    #[error("the member has the only known copy of {files} files: start it, and let it leave")]
+    LastCopies {
+        /// The number of files and earlier versions.
+        files: u64,
+    },
 }
 
 impl From<ShutOutMember> for RemoveError {

@@ -23,10 +23,11 @@ use tracing::Instrument;
 use super::error::FileError;
 use super::info::{FileInfo, NewFile};
 use super::reader::{FileReader, FileSource};
-use super::references::{ContentUse, key_of, new_reference, uses_in, would_wait};
+use super::references::{new_reference, would_wait};
 use super::second_copy::stays_alone;
 use super::upload::{FileUpload, ReceivedFile, RelayedContent, UploadOrigin};
 use super::upload_quota::UploadQuota;
+use crate::copies::uses::{ContentUse, key_of, uses_in};
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::transfer::Contents;
 use crate::{Answered, ChangeError};
@@ -468,7 +469,7 @@ impl FileEntry {
 
         let mut written = written?.ok_or(FileError::Changed)?;
         if let Some(id) = stored.filter(|_| written.acknowledged > 0)
-            && Box::pin(stays_alone(&self.mesh, &self.contents()?, id, self.options)).await
+            && Box::pin(stays_alone(&self.mesh, id, self.options)).await
         {
             written.acknowledged = 0;
         }
@@ -501,7 +502,7 @@ impl FileEntry {
                 drop(pinned);
                 self.contents()?.protect(file.content_id());
             }
-            None => self.contents()?.protect_lent(file.content_id()).await,
+            None => self.contents()?.protect_lent(file.content_id()),
         }
         Ok(())
     }

@@ -8,7 +8,8 @@ use meshwork_sync::{Key, Level};
 use tokio::time::timeout;
 
 use super::entry::{VALUE_BYTES_MAX, files_in, versions_in};
-use super::references::{ContentUse, PURGED_MS, key_of, uses_in};
+use super::references::PURGED_MS;
+use crate::copies::uses::{ContentUse, key_of, uses_in};
 use crate::mesh::{Mesh, Options};
 
 /// The time for a link to wake, and for its member to confirm a content.
@@ -41,7 +42,7 @@ impl Mesh {
             holders
         });
         let is_kept = contents.is_kept_elsewhere(id, woken.await.unwrap_or_default());
-        timeout(CONFIRMS_WITHIN, is_kept).await.unwrap_or_default()
+        contents.loans().has(id) || timeout(CONFIRMS_WITHIN, is_kept).await.unwrap_or_default()
     }
 
     /// Ends the retention of the contents in the history of a key, before this is purged. After a

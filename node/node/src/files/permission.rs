@@ -14,7 +14,8 @@ use meshwork_sync::internals::had_limited_writers;
 use meshwork_sync::{Key, Level, ReadError, Right};
 
 use super::entry::{FileEntry, files_in};
-use super::references::{ContentUse, key_of, uses_in, whole_content};
+use super::references::whole_content;
+use crate::copies::uses::{ContentUse, key_of, uses_in};
 use crate::mesh::serving::member_may;
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::values::past::VisiblePast;

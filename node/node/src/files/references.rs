@@ -16,47 +16,25 @@
 //! * The id of a reference names the node that has written it. If the file never followed, because
 //!   the node has crashed, only this node can know that. After it has left the mesh, the reference
 //!   is not needed any more.
+//!
+//! The same set has the [locations](crate::copies::verdict) of the content's copies.
 
 use std::io;
 use std::time::Duration;
 
 use meshwork_base::platform::blocking;
-use meshwork_crdt::{ApplyOp, CausalContext, Draft, Object, Op};
+use meshwork_crdt::Op;
 use meshwork_membership::NodeId;
-use meshwork_membership::planted::{Bug, planted};
 use meshwork_protocol::Node;
 use meshwork_store::content::{ContentId, ContentStore, PinnedContent};
 use meshwork_store::file_value::{FileReference, FileValue, ReferenceId};
-use meshwork_sync::{
-    Expires, Key, KeyChange, Level, Right, StoreFailure, WorkFunction, WriteError,
-};
+use meshwork_sync::{Expires, Key, Level, Right, StoreFailure, WriteError};
 
+use crate::copies::uses::{ContentUse, key_of};
 use crate::driver::SharedRunning;
 use crate::mesh::serving::member_may;
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::transfer::WrittenReference;
-
-/// The namespace with the references to each content.
-pub(crate) const CONTENT: &str = "meshwork.content";
-
-/// The file to which a reference belongs.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ReferringFile {
-    /// The id of one version of the file.
-    pub(crate) id: ReferenceId,
-    pub(crate) key: Key,
-}
-
-/// An element in the set of references to a content.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ContentUse {
-    /// A version of a file refers to the content, or will do so.
-    Present(ReferringFile),
-    /// The version was replaced or deleted at a time in milliseconds since 1970.
-    Past(ReferringFile, u64),
-    /// An element of a later release, which needs the content.
-    Unknown,
-}
 
 /// References that were added before their files.
 ///
@@ -71,9 +49,6 @@ pub struct HeldReferences {
 
 /// The time in the reference of a purged version, for which each retention has ended.
 pub(crate) const PURGED_MS: u64 = 0;
-
-const PRESENT: u8 = 1;
-const PAST: u8 = 2;
 
 /// The time in which another member writes a reference for a limited one.
 const REFERS_WITHIN: Duration = Duration::from_secs(10);
@@ -243,43 +218,6 @@ impl Mesh {
         }
     }
 
-    /// Replaces elements in the set of references to a content by others.
-    pub(crate) async fn exchange_uses(
-        &self,
-        root: &[u8; 32],
-        removed: Vec<ContentUse>,
-        added: Vec<ContentUse>,
-        options: Options,
-    ) -> Result<(), RequestError<WriteError>> {
-        // Planted bug: the references that were not examined are removed as well.
-        let clears = added.is_empty() && planted(Bug::UnseenReferenceRemoved);
-        let exchange = move |draft: &mut Draft<'_>| -> Result<(), ApplyOp> {
-            if clears {
-                draft.apply(&Op::Delete)?;
-            }
-            for removed in &removed {
-                draft.apply(&Op::Remove(removed.encode()))?;
-            }
-            for added in &added {
-                draft.apply(&Op::Insert(added.encode()))?;
-            }
-            Ok(())
-        };
-        let change = KeyChange {
-            key: key_of(root),
-            work: WorkFunction::new(exchange).into(),
-            expires: Expires::default(),
-            level: options.level,
-            timeout: options.timeout,
-        };
-        let changed = self
-            .admitted()
-            .change_in_time(change, &CausalContext::new())
-            .await;
-        changed.ok_or(RequestError::Stopped)??;
-        Ok(())
-    }
-
     /// Adds the reference of a limited member. Returns whether a quorum has it.
     pub(crate) async fn refer_for(
         &self,
@@ -394,124 +332,8 @@ pub(crate) fn whole_content(store: &ContentStore, root: &[u8; 32]) -> Option<Con
     Some(listed.find(|it| it.id.root == *root && it.is_whole)?.id)
 }
 
-/// Returns the key with the references to a content.
-pub(crate) fn key_of(root: &[u8; 32]) -> Key {
-    Key::new(CONTENT, root).expect("a hash is short and not empty")
-}
-
-/// Returns the elements in the set of references to a content.
-pub(crate) fn uses_in(references: &Object) -> Vec<ContentUse> {
-    let set = references.as_set().into_iter();
-    let elements = set.flat_map(|set| set.iter());
-    elements
-        .map(|element| ContentUse::decode(element))
-        .collect()
-}
-
-impl ContentUse {
-    pub(crate) fn present(file: &Key, id: ReferenceId) -> Self {
-        let key = file.clone();
-        Self::Present(ReferringFile { id, key })
-    }
-
-    fn past(file: &Key, id: ReferenceId, at_ms: u64) -> Self {
-        let key = file.clone();
-        Self::Past(ReferringFile { id, key }, at_ms)
-    }
-
-    /// Returns the file of the reference, unless a later release has written it.
-    pub(crate) const fn file(&self) -> Option<&ReferringFile> {
-        match self {
-            Self::Present(file) | Self::Past(file, _) => Some(file),
-            Self::Unknown => None,
-        }
-    }
-
-    /// Encodes the element: a version, the id, the time if there is one, and the key.
-    fn encode(&self) -> Vec<u8> {
-        match self {
-            Self::Present(file) => [[PRESENT].as_slice(), &file.id.0, &file.name()].concat(),
-            Self::Past(file, at_ms) => {
-                let at_ms = at_ms.to_be_bytes();
-                [[PAST].as_slice(), &file.id.0, &at_ms, &file.name()].concat()
-            }
-            Self::Unknown => Vec::new(),
-        }
-    }
-
-    fn decode(element: &[u8]) -> Self {
-        Self::decode_known(element).unwrap_or(Self::Unknown)
-    }
-
-    fn decode_known(element: &[u8]) -> Option<Self> {
-        let (version, rest) = element.split_first()?;
-        let (id, rest) = rest.split_first_chunk::<16>()?;
-        let id = ReferenceId(*id);
-        match *version {
-            PRESENT => Some(Self::Present(ReferringFile::parse(id, rest)?)),
-            PAST => {
-                let (at_ms, name) = rest.split_first_chunk::<8>()?;
-                let file = ReferringFile::parse(id, name)?;
-                Some(Self::Past(file, u64::from_be_bytes(*at_ms)))
-            }
-            _ => None,
-        }
-    }
-}
-
-impl ReferringFile {
-    /// Returns the whole name of the key.
-    fn name(&self) -> Vec<u8> {
-        [self.key.namespace().as_bytes(), b"/", self.key.name()].concat()
-    }
-
-    fn parse(id: ReferenceId, name: &[u8]) -> Option<Self> {
-        // A namespace has no slash.
-        let slash = name.iter().position(|byte| *byte == b'/')?;
-        let (namespace, name) = name.split_at(slash);
-        let namespace = core::str::from_utf8(namespace).ok()?;
-        let key = Key::new(namespace, name.get(1..)?).ok()?;
-        Some(Self { id, key })
-    }
-}
-
 fn note_failure(file: &Key, changed: Result<(), RequestError<WriteError>>) {
     if let Err(error) = changed {
         tracing::debug!(%file, %error, "a reference to the content of a replaced file stays");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use meshwork_crdt::ReplicaId;
-
-    use super::*;
-
-    #[test]
-    fn references_round_trip_and_those_of_a_later_release_stay() {
-        let id = ReferenceId::new(ReplicaId::from_bytes([3; 8]), 9);
-        let file = Key::new("photos", b"2026/a/\xff.png").unwrap();
-        let uses = [
-            ContentUse::present(&file, id),
-            ContentUse::past(&file, id, 1_790_000_000_000),
-        ];
-        for element in uses {
-            assert_eq!(ContentUse::decode(&element.encode()), element);
-        }
-        let mut later = ContentUse::present(&file, id).encode();
-        later[0] = 7;
-        for unknown in [&later[..], &[], &[PRESENT], &[PAST; 20]] {
-            assert_eq!(ContentUse::decode(unknown), ContentUse::Unknown);
-        }
-    }
-
-    #[test]
-    fn the_bytes_change_only_with_their_number() {
-        let id = ReferenceId::new(ReplicaId::from_bytes([3; 8]), 9);
-        let file = Key::parse("photos/a.png").unwrap();
-        meshwork_test_formats::Sample::new("references", PAST)
-            .bytes("present", &ContentUse::present(&file, id).encode())
-            .bytes("past", &ContentUse::past(&file, id, 7).encode())
-            .check();
     }
 }

@@ -14,8 +14,9 @@ use serde::{Deserialize, Serialize};
 
 use super::records::concurrent_records;
 use super::uplink::QuorumWait;
+use crate::copies::finding::{CopyEvidence, find_copies};
+use crate::copies::survey::weight_of;
 use crate::files::files_in;
-use crate::holders::space::weight_of;
 use crate::mesh::{Mesh, Options, RequestError};
 
 /// The value of `files/ID`. The order of the fields is the stored format.
@@ -143,11 +144,13 @@ async fn secure_content(mesh: &Mesh, key: &Key, version: &FileValue) -> Option<F
     let contents = mesh.running.contents.as_ref()?;
     let id = version.content_id();
 
-    let places = contents.places(&[id]).await.pop()?;
-    if places.holders.is_empty() {
+    let found = find_copies(mesh, &[id], CopyEvidence::Answer).await.pop()?;
+    if found.copies.holders.is_empty() {
         return None;
     }
-    if !contents.is_delivered(id, &places).await && !is_only_holder(mesh).await {
+    // A server is a safe place itself, but a second copy may be on its way.
+    let is_alone = found.copies.holders.len() == 1 && contents.awaited().await?.contains(&id);
+    if (!found.is_delivered || is_alone) && !is_only_holder(mesh).await {
         return Some(match contents.traffic().is_metered() {
             true => FileAnswer::Held,
             false => FileAnswer::Copying,

@@ -6,24 +6,30 @@
 //! * A cached content is a further copy. It counts against the cache, and the [least used](super::uses)
 //!   ones leave first. A warm server also lends its unused room to its cache.
 //!
+//! A kept content that only the history needs leaves its room to a current one, the oldest first.
+//!
 //! A content enters the cache only while the cache is within its limit, so a node exceeds its limits by
 //! at most one content. The exception is a write that no other member can take.
 //!
 //! The ledger only chooses contents. The [plan](super::plan) decides whether one may be deleted.
 
 mod counting;
+mod past;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use meshwork_store::content::{ContentId, ListedContent};
+use meshwork_store::content::ContentId;
 use meshwork_sync::internals::HouseholdBug;
 
 pub use self::counting::CacheNote;
 use self::counting::CountState;
+pub(super) use self::counting::StoreIdentity;
+use self::past::PastContents;
 use super::cache::{CachedContent, ContentCache, Eviction};
 use super::plan::CareResult;
 use super::space::SpaceLimits;
 use super::uses::{ShortHash, UseHistory, UseRank, short_hash};
+use crate::copies::map::HolderDuty;
 use crate::transfer::{Admission, Newcomer};
 
 /// The contents of a node by their claims to its space.
@@ -33,6 +39,9 @@ pub struct RoomLedger {
     pub(super) duty: HolderDuty,
     kept: BTreeMap<ShortHash, KeptContent>,
     kept_bytes: u64,
+    past: PastContents,
+    /// Whether a content has found no room since the last review of the kept ones.
+    lacks_room: bool,
     cache: ContentCache,
     uses: UseHistory,
     /// The contents that this node fetches at the wish of other members.
@@ -42,19 +51,8 @@ pub struct RoomLedger {
     warming_bytes: u64,
     /// The size of the admitted reads and uploads that have not ended.
     arriving_bytes: u64,
-    evictions: VecDeque<ListedContent>,
+    evictions: VecDeque<ContentId>,
     count: CountState,
-}
-
-/// The part that a node has in the placement of contents.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum HolderDuty {
-    /// It offers no room.
-    #[default]
-    None,
-    Holder,
-    /// It is a server in front of cold storage.
-    Warm,
 }
 
 /// The way in which a node holds a content.
@@ -109,27 +107,46 @@ impl RoomLedger {
         self.cache.totals.all
     }
 
-    /// The size of the cached contents that may be deleted if other members confirm theirs.
+    /// The size of the earlier versions, and of the cached contents that may be deleted if other members
+    /// confirm theirs.
     pub const fn evictable_bytes(&self) -> u64 {
-        self.cache.totals.evictable()
+        self.cache.totals.evictable() + self.past.bytes()
     }
 
     pub fn is_cached(&self, id: ContentId) -> bool {
         self.cache.get(id).is_some()
     }
 
-    /// Whether the room can take a further content of this size.
-    pub(super) fn has_room(&self, bytes: u64) -> bool {
-        bytes <= self.free_room() || HouseholdBug::RoomIgnored.is_planted()
+    /// The size of the kept contents of current versions.
+    pub(super) const fn current_bytes(&self) -> u64 {
+        self.kept_bytes - self.past.bytes()
     }
 
-    fn free_room(&self) -> u64 {
+    /// Whether the room can take a further content of this size, in the place of earlier versions.
+    pub(super) fn has_room(&self, bytes: u64) -> bool {
+        let taken = self.promised_bytes() - self.past.bytes();
+        bytes <= self.room_beside(taken) || HouseholdBug::RoomIgnored.is_planted()
+    }
+
+    /// The same without displacing any content.
+    pub(super) const fn has_free_room(&self, bytes: u64) -> bool {
+        bytes <= self.free_room()
+    }
+
+    const fn free_room(&self) -> u64 {
+        self.room_beside(self.promised_bytes())
+    }
+
+    const fn room_beside(&self, taken: u64) -> u64 {
         match self.duty {
             HolderDuty::None => 0,
-            HolderDuty::Holder | HolderDuty::Warm => {
-                self.limits.room_bytes.saturating_sub(self.promised_bytes())
-            }
+            HolderDuty::Holder | HolderDuty::Warm => self.limits.room_bytes.saturating_sub(taken),
         }
+    }
+
+    /// Whether a content has found no room since the last call. Deleted files may be the cause.
+    pub(super) fn take_lack_of_room(&mut self) -> bool {
+        std::mem::take(&mut self.lacks_room)
     }
 
     const fn promised_bytes(&self) -> u64 {
@@ -171,7 +188,7 @@ impl RoomLedger {
     }
 
     /// The free room that the cache cannot use.
-    fn unlent_room(&self) -> u64 {
+    const fn unlent_room(&self) -> u64 {
         match self.duty {
             HolderDuty::Warm => 0,
             HolderDuty::None | HolderDuty::Holder => self.free_room(),
@@ -185,6 +202,7 @@ impl RoomLedger {
     /// After [`Admission::Now`], the caller counts it as [arriving](Self::set_arriving).
     pub fn admit(&mut self, bytes: u64, newcomer: Newcomer) -> Admission {
         let has_room = self.has_room(self.arriving_bytes.saturating_add(bytes));
+        self.lacks_room |= !has_room && newcomer != Newcomer::Read && self.kept_bytes > 0;
         match newcomer {
             Newcomer::Upload | Newcomer::Relayed if has_room => self.admit_to_room(bytes),
             Newcomer::Upload | Newcomer::Read => self.admit_to_cache(bytes),
@@ -194,6 +212,8 @@ impl RoomLedger {
     }
 
     fn admit_to_room(&mut self, bytes: u64) -> Admission {
+        self.displace_past(|it| it.has_free_room(it.arriving_bytes.saturating_add(bytes)));
+
         // Cached contents may occupy the room of a warm server, and have to leave first.
         if self.duty == HolderDuty::Warm && self.cache_use() > self.cache_limit() {
             return self.await_evictions();
@@ -229,8 +249,10 @@ impl RoomLedger {
             return Admission::Now;
         }
         if missing_bytes > self.evictable_bytes() {
+            self.lacks_room |= self.kept_bytes > 0;
             return Admission::Never;
         }
+        self.displace_past(|it| it.cache.totals.evictable() >= missing_bytes);
 
         self.choose_evictions(missing_bytes);
         Admission::Soon
@@ -249,7 +271,10 @@ impl RoomLedger {
         let admission = match standing {
             _ if self.is_taking(id) => Admission::Never,
             Standing::Kept if self.has_room(id.bytes) => self.admit_to_room(id.bytes),
-            Standing::Kept => Admission::Never,
+            Standing::Kept => {
+                self.lacks_room |= id.bytes <= self.room_beside(0);
+                Admission::Never
+            }
             Standing::Cached => self.admit_to_cache(id.bytes),
         };
 
@@ -311,6 +336,7 @@ impl RoomLedger {
     pub fn add_written(&mut self, id: ContentId) {
         self.add_fetched(id, id.bytes);
         self.note_write(id);
+        self.past.remove(id);
         if !self.promote(id) {
             self.cache.update(id, |it| it.is_new = true);
         }
@@ -329,6 +355,7 @@ impl RoomLedger {
     /// Notes that a content was deleted.
     pub(super) fn remove(&mut self, id: ContentId) {
         self.count.note_change(id);
+        self.past.remove(id);
         if let Some(kept) = self.kept.remove(&short_hash(id)) {
             self.kept_bytes -= kept.bytes;
         }
@@ -368,6 +395,7 @@ impl RoomLedger {
     /// Makes a whole content a kept one if there is room. Returns whether it is kept now.
     pub(super) fn promote(&mut self, id: ContentId) -> bool {
         if self.is_cached(id) && self.has_room(id.bytes) {
+            self.displace_past(|it| it.has_free_room(id.bytes));
             self.move_to_room(id);
         }
         !self.is_cached(id)
@@ -390,6 +418,7 @@ impl RoomLedger {
 
     /// Makes a kept content a cached one.
     pub(super) fn demote(&mut self, id: ContentId) {
+        self.past.remove(id);
         if let Some(kept) = self.kept.remove(&short_hash(id)) {
             self.count.is_note_outdated = true;
             self.kept_bytes -= kept.bytes;
@@ -401,7 +430,7 @@ impl RoomLedger {
 /// The eviction of cached contents.
 impl RoomLedger {
     /// Returns the next content that the plan should evict. Call this until it returns `None`.
-    pub fn poll_eviction(&mut self) -> Option<ListedContent> {
+    pub fn poll_eviction(&mut self) -> Option<ContentId> {
         self.choose_evictions(self.excess_bytes());
         self.evictions.pop_front()
     }
@@ -427,8 +456,7 @@ impl RoomLedger {
                     it.eviction = Eviction::Delayed;
                 } else {
                     it.eviction = Eviction::Running;
-                    let is_whole = it.bytes == id.bytes;
-                    self.evictions.push_back(ListedContent { id, is_whole });
+                    self.evictions.push_back(id);
                 }
             });
         }
@@ -443,11 +471,9 @@ impl RoomLedger {
     /// Handles the end of an attempt to evict a content.
     pub(super) fn end_eviction(&mut self, id: ContentId, result: CareResult) {
         let state = match result {
-            CareResult::Short { taking: 1.., .. } => Eviction::Running,
-            CareResult::Short { .. } | CareResult::InUse => Eviction::Postponed,
-            CareResult::Safe | CareResult::Presumed | CareResult::Open | CareResult::Deleted => {
-                Eviction::Blocked
-            }
+            _ if result.is_being_copied() => Eviction::Running,
+            CareResult::Unsettled(_) | CareResult::Postponed => Eviction::Postponed,
+            CareResult::Settled | CareResult::Open | CareResult::Deleted => Eviction::Blocked,
         };
         if self.is_chosen(id) {
             self.cache.update(id, |it| it.eviction = state);

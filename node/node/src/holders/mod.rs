@@ -1,7 +1,7 @@
 //! Decides on which members the content of files is stored.
 //!
 //! Each content has a number of copies, two by default, on members that [offer room](space). All
-//! nodes select the same [members](map). A node that has a content makes sure that these keep it,
+//! nodes select the same [members](crate::copies::map). A node that has a content makes sure that these keep it,
 //! and deletes its own copy only if they have [promised](plan) to do so. Contents to which no file
 //! refers are deleted everywhere.
 //!
@@ -24,19 +24,19 @@
 //!
 //! The [`ledger`] keeps the contents within the room and the cache, and evicts them by their [`uses`].
 //!
+//! Each holder records its [copy](crate::copies), and each replica keeps an [`account`] of these records.
+//!
 //! In a mesh with several zones, each copy goes to another zone, and three zones get three copies.
-//! The [`backlog`] has the contents that a zone still lacks.
 //!
 //! A user can select namespaces to store all their files on this node. The [`mirror`] fetches them.
 //! In a large mesh, the node announces these and its large contents, and looks up other [`providers`].
 //! Each content is [verified](verify) once a month, so that a damaged copy is noticed and repaired.
 #![allow(missing_docs, reason = "internal")]
 
-mod backlog;
+pub(crate) mod account;
 mod cache;
 mod carried;
 pub(crate) mod ledger;
-pub(crate) mod map;
 mod mirror;
 pub(crate) mod need;
 mod owed;
@@ -47,18 +47,24 @@ mod relayed;
 mod schedule;
 mod service;
 pub(crate) mod space;
+mod sweep;
 mod tasks;
 mod uploads;
 mod uses;
 mod verify;
 
+use std::sync::Arc;
+
 use meshwork_base::internals::tasks::spawn;
 use service::HolderService;
 pub(crate) use space::FileSpace;
 use tasks::HolderTools;
+use tokio::sync::Semaphore;
 
 use crate::admin::erasures::follow_erasures;
 use crate::mesh::Mesh;
+
+const LOOKS_MAX: usize = 4;
 
 /// Looks after the contents of a node until it stops.
 pub(crate) fn start(mesh: &Mesh, space: FileSpace) {
@@ -71,6 +77,8 @@ pub(crate) fn start(mesh: &Mesh, space: FileSpace) {
     let tools = HolderTools {
         mesh: mesh.downgrade(),
         contents,
+        mirrored: Arc::default(),
+        looks: Arc::new(Semaphore::new(LOOKS_MAX)),
     };
     spawn(uploads::end_uploads(tools.clone(), follow_erasures(mesh)));
     spawn(verify::verify_all(tools.clone()));
@@ -78,5 +86,7 @@ pub(crate) fn start(mesh: &Mesh, space: FileSpace) {
     spawn(carried::fetch_carried(tools.clone()));
     spawn(mirror::mirror_all(tools.clone()));
     spawn(providers::offer_all(tools.clone()));
-    spawn(HolderService::new(mesh.id(), tools, space).run(errands, follow_erasures(mesh)));
+
+    let service = HolderService::new(mesh.id(), tools, space, mesh.replica());
+    spawn(service.run(errands, follow_erasures(mesh)));
 }

@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use meshwork_crdt::{CausalContext, Object};
 use meshwork_membership::NodeId;
 use meshwork_protocol::StoreOwner;
-use meshwork_protocol::internals::content_copies;
 use meshwork_store::file_value::{FileReference, FileValue};
 use meshwork_sync::{Erasures, Key, Level, PastVersion, ReadError};
 
-use super::map::COPIES;
-use super::plan::ContentNeed;
+use super::plan::{ContentNeed, HolderAim, NeededContent, OwnDuty};
+use crate::copies::record::{RecordClass, read_uses};
+use crate::copies::uses::{ContentUse, ReferringFile, key_of};
 use crate::files::entry::VALUE_BYTES_MAX;
 use crate::files::files_in;
-use crate::files::references::{ContentUse, PURGED_MS, ReferringFile, key_of, uses_in};
+use crate::files::references::PURGED_MS;
 use crate::mesh::{Mesh, Options, RequestError};
 use crate::transfer::WrittenReference;
 
@@ -23,12 +23,15 @@ pub struct ReadReferences {
     pub need: ContentNeed,
     /// References without a file. Only these members know whether they will still write it.
     pub doubtful: Vec<(NodeId, WrittenReference)>,
+    pub(super) namespaces: BTreeSet<String>,
 }
 
-/// Whether a quorum has the references that this node has added.
-#[derive(Clone, Copy, Debug)]
-struct ReferenceDelivery {
-    is_delivered: bool,
+/// The facts on this node about the set of a content.
+#[derive(Debug, Default)]
+struct SetDelivery {
+    /// Whether a quorum has all changes that this node has made.
+    has_arrived: bool,
+    is_server: bool,
 }
 
 /// The result of examining references.
@@ -64,89 +67,113 @@ pub async fn read_references(
     mesh: &Mesh,
     root: &[u8; 32],
     kept: &BTreeSet<String>,
+    aim: HolderAim,
 ) -> ReadReferences {
     // This comes first, so that the read below sees all references of this node.
     let key = key_of(root);
+    let me = mesh.id();
     let known = mesh.call(move |node, _| {
-        (
-            node.has_key_arrived(&key),
-            node.replication().policies().erasures().clone(),
-        )
+        let delivery = SetDelivery {
+            has_arrived: node.has_key_arrived(&key),
+            is_server: node.placement().servers().contains(&me),
+        };
+        (delivery, node.replication().policies().erasures().clone())
     });
-    let (is_delivered, erasures) = known.await.unwrap_or_default();
+    let (delivery, erasures) = known.await.unwrap_or_default();
     let mut found = ReadReferences {
         need: ContentNeed::Unknown,
         doubtful: Vec::new(),
+        namespaces: BTreeSet::new(),
     };
-    let Some(mut uses) = read_uses(mesh, root).await else {
+
+    let Some(mut uses) = read_uses(mesh, root, Level::Quorum).await else {
         // Any reference is reason enough to copy a content, or to rely on the copies of others. Only
         // the deletion of all copies needs a quorum.
-        let uses = read_uses_at(mesh, root, Level::Any)
-            .await
-            .unwrap_or_default();
-        if !uses.iter().all(|it| is_erased(it, &erasures)) {
-            let delivery = ReferenceDelivery { is_delivered };
-            found.need = need_of(mesh, &uses, kept, delivery).await;
-        }
+        let mut uses = read_uses(mesh, root, Level::Any).await.unwrap_or_default();
+        uses.retain(|it| !is_erased(it, &erasures));
+        found.namespaces = RecordClass::of(&uses).namespaces;
+        let needed = needed_by(mesh, &uses, kept, &delivery).await;
+        found.need = needed.map_or(ContentNeed::Unknown, ContentNeed::Needed);
         return found;
     };
+
     remove_erased(mesh, root, &erasures, &mut uses).await;
     let examined = examine(mesh, root, &uses).await;
     found.doubtful = examined.doubtful;
     if examined.has_removed {
-        let Some(left) = read_uses(mesh, root).await else {
+        let Some(left) = read_uses(mesh, root, Level::Quorum).await else {
             return found;
         };
         uses = left;
     }
-    if is_delivered && yields_room(mesh, &uses).await {
-        uses.clear();
-    }
-    found.need = match (uses.is_empty(), is_delivered) {
-        (true, true) => ContentNeed::Unused,
-        (true, false) => ContentNeed::Unknown,
-        (false, _) => {
-            let delivery = ReferenceDelivery { is_delivered };
-            need_of(mesh, &uses, kept, delivery).await
+
+    let class = RecordClass::of(&uses);
+    found.namespaces.clone_from(&class.namespaces);
+    if !class.is_used() {
+        if delivery.has_arrived && remove_locations(mesh, root, uses).await {
+            found.need = ContentNeed::Unused;
         }
-    };
+    } else if let Some(mut needed) = needed_by(mesh, &uses, kept, &delivery).await {
+        let lacks_room = aim == HolderAim::Evict || is_disk_short(mesh);
+        needed.may_yield = lacks_room && delivery.has_arrived && is_only_past(mesh, &uses).await;
+        found.need = ContentNeed::Needed(needed);
+    }
     found
 }
 
-/// Returns the need for a content with these references.
-async fn need_of(
+/// Returns the need for a content with this set, or `None` if no file refers to it.
+async fn needed_by(
     mesh: &Mesh,
     uses: &[ContentUse],
     kept: &BTreeSet<String>,
-    delivery: ReferenceDelivery,
-) -> ContentNeed {
-    let namespaces = namespaces_of(uses);
-    let is_mirrored = !namespaces.is_disjoint(kept);
-    let copies = copies_for(mesh, namespaces).await;
+    delivery: &SetDelivery,
+) -> Option<NeededContent> {
+    let class = Some(RecordClass::of(uses)).filter(RecordClass::is_used)?;
 
-    if is_mirrored {
-        ContentNeed::Mirrored(copies)
-    } else if delivery.is_delivered {
-        ContentNeed::Copies(copies)
+    // While laptops sleep, the locations of a server reach no quorum. They must not block its evictions.
+    let is_own = |it: &ReferringFile| it.id.replica() == mesh.replica();
+    let is_author = uses.iter().filter_map(ContentUse::file).any(is_own);
+    let duty = if !class.namespaces.is_disjoint(kept) {
+        OwnDuty::Mirrored
+    } else if delivery.has_arrived || delivery.is_server && !is_author {
+        OwnDuty::None
     } else {
-        // Other members could take their copies for unused ones.
-        ContentNeed::CopiesAndHere(copies)
-    }
+        OwnDuty::Undelivered
+    };
+
+    let retired = uses.iter().filter_map(|it| match it {
+        ContentUse::Past(_, at_ms) => Some(*at_ms),
+        ContentUse::Present(_) | ContentUse::Location(_) | ContentUse::Unknown => None,
+    });
+    Some(NeededContent {
+        retired_ms: retired.max().unwrap_or_default(),
+        record: mesh.call(move |node, _| class.record(node)).await?,
+        duty,
+        may_yield: false,
+    })
 }
 
-/// Whether only the history needs a content, on a disk that is nearly full. The references stay, so
-/// members with room keep their copies.
-async fn yields_room(mesh: &Mesh, uses: &[ContentUse]) -> bool {
-    let is_past = uses.iter().all(|it| matches!(it, ContentUse::Past(..)));
-    if !is_past
-        || !mesh
-            .running
-            .contents
-            .as_ref()
-            .is_some_and(|it| it.uploads().is_disk_short())
-    {
+/// Removes the locations of a content without references, for which a member of 0.4.0 would keep it.
+async fn remove_locations(mesh: &Mesh, root: &[u8; 32], locations: Vec<ContentUse>) -> bool {
+    if locations.is_empty() {
+        return true;
+    }
+    let removed = mesh.exchange_uses(root, locations, Vec::new(), Options::level(Level::Quorum));
+    removed.await.is_ok()
+}
+
+fn is_disk_short(mesh: &Mesh) -> bool {
+    let contents = mesh.running.contents.as_ref();
+    contents.is_some_and(|it| it.uploads().is_disk_short())
+}
+
+/// Whether a quorum shows that only the history needs a content.
+async fn is_only_past(mesh: &Mesh, uses: &[ContentUse]) -> bool {
+    let is_past = |it: &ContentUse| matches!(it, ContentUse::Past(..) | ContentUse::Location(_));
+    if !uses.iter().all(is_past) {
         return false;
     }
+
     for file in uses.iter().filter_map(ContentUse::file) {
         if state_of(mesh, file, Level::Quorum).await != ReferredFile::Gone {
             return false;
@@ -178,11 +205,22 @@ async fn remove_erased(
 
 /// Returns the number of members that should keep a content, or `None` if this is unknown.
 pub(super) async fn copies_of(mesh: &Mesh, root: &[u8; 32]) -> Option<u8> {
-    let uses = read_uses(mesh, root).await?;
-    if uses.is_empty() {
-        return Some(0);
-    }
-    u8::try_from(copies_for(mesh, namespaces_of(&uses)).await).ok()
+    let class = RecordClass::of(&read_uses(mesh, root, Level::Quorum).await?);
+    let record = mesh.call(move |node, _| class.record(node)).await?;
+    u8::try_from(record.copies).ok()
+}
+
+/// Whether this node knows a reference to a content that no erasure covers.
+pub(super) async fn has_reference(mesh: &Mesh, root: &[u8; 32]) -> bool {
+    let uses = read_uses(mesh, root, Level::Local)
+        .await
+        .unwrap_or_default();
+    let is_referred = mesh.call(move |node, _| {
+        let erasures = node.replication().policies().erasures();
+        uses.iter()
+            .any(|it| it.file().is_some() && !is_erased(it, erasures))
+    });
+    is_referred.await == Some(true)
 }
 
 /// Returns the files that refer to a content, as far as this node can find out.
@@ -192,11 +230,22 @@ pub(super) async fn files_of(mesh: &Mesh, root: &[u8; 32]) -> Vec<Key> {
         .unwrap_or_default()
 }
 
+/// Returns the files whose current version has a content.
+pub(super) async fn current_files_of(mesh: &Mesh, root: &[u8; 32]) -> Vec<Key> {
+    let uses = read_uses(mesh, root, Level::Any).await.unwrap_or_default();
+    let present = uses
+        .iter()
+        .filter(|it| matches!(it, ContentUse::Present(_)));
+    present
+        .filter_map(|it| Some(it.file()?.key.clone()))
+        .collect()
+}
+
 /// Whether a version exists or can be restored, and may lack its reference. Returns `None` if this
 /// is unknown.
 pub(super) async fn lacks_reference(mesh: &Mesh, written: &WrittenReference) -> Option<bool> {
     let present = ContentUse::present(&written.file, written.reference.id);
-    let uses = read_uses(mesh, &written.reference.root).await;
+    let uses = read_uses(mesh, &written.reference.root, Level::Quorum).await;
     if uses.is_some_and(|it| it.contains(&present)) {
         return Some(false);
     }
@@ -218,11 +267,6 @@ async fn is_in_history(mesh: &Mesh, file: &ReferringFile) -> Option<bool> {
     };
     let mut states = page.versions.iter().filter_map(PastVersion::object);
     Some(states.any(|state| file_state(file, &state) == ReferredFile::Live))
-}
-
-fn namespaces_of(uses: &[ContentUse]) -> BTreeSet<String> {
-    let files = uses.iter().filter_map(ContentUse::file);
-    files.map(|file| file.key.namespace().into()).collect()
 }
 
 /// Whether this node may still write a file, or has done so, for a reference of its own.
@@ -252,35 +296,10 @@ pub async fn retire(mesh: &Mesh, unneeded: Vec<WrittenReference>) {
     }
 }
 
-/// Returns the references of a content that a quorum knows, or `None` if there is no quorum.
-async fn read_uses(mesh: &Mesh, root: &[u8; 32]) -> Option<Vec<ContentUse>> {
-    read_uses_at(mesh, root, Level::Quorum).await
-}
-
-async fn read_uses_at(mesh: &Mesh, root: &[u8; 32], level: Level) -> Option<Vec<ContentUse>> {
-    let (since, options) = (CausalContext::new(), Options::level(level));
-    let found = mesh.read(&key_of(root), since, options).await.ok()?;
-    Some(uses_in(&found.object))
-}
-
 async fn has_arrived(mesh: &Mesh, key: &Key) -> bool {
     let key = key.clone();
     let arrived = mesh.call(move |node, _| node.has_key_arrived(&key));
     arrived.await.unwrap_or_default()
-}
-
-/// Returns the largest number of copies that the settings of some namespaces request.
-async fn copies_for(mesh: &Mesh, namespaces: BTreeSet<String>) -> usize {
-    let copies = mesh.call(move |node, _| {
-        let policies = node.replication().policies();
-        let usual = content_copies(node.content_zones().len());
-        let copies = namespaces.iter().map(|namespace| {
-            let copies = policies.policy(namespace).file_copies();
-            copies.map_or(usual, usize::from)
-        });
-        copies.max()
-    });
-    copies.await.flatten().unwrap_or(COPIES)
 }
 
 /// Examines some references of a content. Others are examined next time.
@@ -310,7 +329,7 @@ async fn examine(mesh: &Mesh, root: &[u8; 32], uses: &[ContentUse]) -> ExaminedR
                     examined.has_removed |= end_past(mesh, root, found).await.is_some();
                 }
             }
-            ContentUse::Unknown => {}
+            ContentUse::Location(_) | ContentUse::Unknown => {}
         }
     }
     examined

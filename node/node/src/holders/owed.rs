@@ -14,7 +14,8 @@ use tokio::time::{Instant, sleep};
 
 use super::need::lacks_reference;
 use super::tasks::HolderTools;
-use crate::files::references::{key_of, whole_content, would_wait};
+use crate::copies::uses::key_of;
+use crate::files::references::{whole_content, would_wait};
 use crate::mesh::Options;
 use crate::transfer::WrittenReference;
 

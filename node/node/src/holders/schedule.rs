@@ -1,85 +1,73 @@
-//! Decides when a node looks after which of its contents.
+//! Decides when a node looks after which of its contents, and lists those that are not safe.
+//!
+//! The list is not stored. The first sweep after a start derives it from the records, and no wait ends
+//! before that sweep.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use meshwork_store::content::{ContentId, ListedContent};
+use meshwork_protocol::internals::ZoneBacklog;
+use meshwork_store::content::ContentId;
 use tokio::time::Instant;
 
-use super::plan::{CareResult, HolderAim, HolderPlan};
-use crate::transfer::safety::UnsafeContents;
+use super::plan::{CareResult, CareVerdict, HolderAim, HolderPlan};
+use super::sweep::{CareSweep, SWEEP_EVERY};
+use crate::copies::verdict::CopyState;
+use crate::transfer::figures::UnsafeContents;
 
 /// The contents that wait for the plan.
 ///
-/// New contents come first, then those that too few members keep. In the background, a sweep looks
-/// after all contents of the node, one after another.
+/// Evictions and new contents come first, then those that are not safe. In the background, a sweep
+/// looks after all contents of the node, one after another.
 #[derive(Debug)]
 pub(super) struct CareSchedule {
-    urgent: VecDeque<(ListedContent, HolderAim)>,
+    evictions: VecDeque<ContentId>,
+    urgent: VecDeque<ContentId>,
+    /// The urgent contents and those in work, each with the time since which it waits for a verdict.
+    arrived: BTreeMap<ContentId, Instant>,
+    queued: BTreeSet<ContentId>,
     /// The contents that the plan works on.
-    working: BTreeMap<ContentId, (ListedContent, HolderAim)>,
+    working: BTreeMap<ContentId, HolderAim>,
     /// The work to repeat when the present work on its content ends, because members have changed or
     /// a file was written in the meantime.
-    repeats: BTreeMap<ContentId, (ListedContent, HolderAim)>,
-    short: BTreeMap<ContentId, ShortContent>,
+    repeats: BTreeMap<ContentId, HolderAim>,
+    open: BTreeMap<ContentId, OpenContent>,
     /// The same contents, in the order in which they are due.
     due: BTreeSet<(Instant, ContentId)>,
     totals: ShortTotals,
-    /// The contents for which the last sweep got no confirmation. A restart may have interrupted their
-    /// first copy.
-    unconfirmed: BTreeSet<ContentId>,
     sweep: CareSweep,
+    started: Instant,
     /// Whether the node is about to leave the mesh.
     is_leaving: bool,
-    /// Whether no other member can keep contents.
-    is_alone: bool,
     /// Whether a member that can keep contents is reachable.
     reaches_others: bool,
+    /// Whether a wait lasts until this node may be lost. A server waits for no sleeping laptop, and the
+    /// only member with room has no other place for its contents.
+    has_to_deliver: bool,
 }
 
-/// A content that too few members keep.
+/// A content that needs further work.
 #[derive(Clone, Copy, Debug)]
-struct ShortContent {
-    content: ListedContent,
-    aim: HolderAim,
-    others: usize,
-    taking: usize,
-    /// Whether a reachable member may have neither taken nor refused the content yet.
-    is_undecided: bool,
-    is_safe: bool,
+struct OpenContent {
+    verdict: CareVerdict,
+    /// Whether its record could not be read or written.
+    is_unrecorded: bool,
+    /// Absent for a content that a sweep has found.
+    since: Option<Instant>,
     tries: u32,
     due: Instant,
-}
-
-/// One pass over all contents of a node.
-#[derive(Debug)]
-struct CareSweep {
-    /// The first bytes of the contents that are listed next.
-    pages: RangeInclusive<u8>,
-    listed: Vec<ListedContent>,
-    is_listing: bool,
-    /// Whether the next sweep has not begun yet.
-    is_over: bool,
-    /// Whether any sweep has listed all contents.
-    has_ended_once: bool,
-    /// Whether members have changed, so that there is no pause between contents.
-    is_urgent: bool,
-    /// Whether members have changed since the sweep began.
-    again: bool,
-    next_at: Instant,
 }
 
 /// An action that is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ScheduledCare {
     /// Let the plan look after a content.
-    LookAfter(ListedContent, HolderAim),
+    LookAfter(ContentId, HolderAim),
     /// List the contents that begin with a byte.
     List(u8),
 }
 
-/// The contents that too few members keep, in numbers.
+/// The contents that are not safe, in numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct ShortTotals {
     pub(super) contents: u64,
@@ -87,15 +75,14 @@ pub(super) struct ShortTotals {
     pub(super) alone: u64,
     pub(super) alone_bytes: u64,
     pub(super) not_safe: UnsafeContents,
+    unrecorded: u64,
 }
 
 /// Maximum number of contents that are worked on at the same time.
 const WORKING_MAX: usize = 128;
-/// Maximum number of contents in a list. The next sweep finds the others again.
-const WAITING_MAX: usize = 100_000;
-/// The time between two sweeps, and the pause after each content of one.
-const SWEEP_EVERY: Duration = Duration::from_hours(1);
-const SWEEP_PAUSE: Duration = Duration::from_millis(100);
+/// The length of the list beyond which it takes only contents that a wait depends on. The next sweep
+/// finds the others again.
+const OPEN_MAX: usize = 100_000;
 /// The time after which a content is looked after again. It doubles up to the maximum.
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_mins(10);
@@ -107,87 +94,76 @@ const TAKE_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The number of attempts after which no member will take a content of a leaving node.
 const TRIES_LEAVING: u32 = 3;
 
+/// Stands for work that has to be repeated, although no copy is missing.
+const NO_LACK: CareVerdict = CareVerdict {
+    state: CopyState::Safe,
+    others: 1,
+    taking: 0,
+    is_decided: false,
+    is_delivered: true,
+    served_zones: u64::MAX,
+};
+
 impl CareSchedule {
     pub(super) fn new(now: Instant) -> Self {
         Self {
+            evictions: VecDeque::new(),
             urgent: VecDeque::new(),
+            arrived: BTreeMap::new(),
+            queued: BTreeSet::new(),
             working: BTreeMap::new(),
             repeats: BTreeMap::new(),
-            short: BTreeMap::new(),
+            open: BTreeMap::new(),
             due: BTreeSet::new(),
             totals: ShortTotals::default(),
-            unconfirmed: BTreeSet::new(),
-            sweep: CareSweep {
-                pages: 0..=u8::MAX,
-                listed: Vec::new(),
-                is_listing: false,
-                is_over: true,
-                has_ended_once: false,
-                is_urgent: false,
-                again: false,
-                next_at: now + SWEEP_EVERY,
-            },
+            sweep: CareSweep::new(now),
+            started: now,
             is_leaving: false,
-            is_alone: false,
             reaches_others: false,
+            has_to_deliver: true,
         }
     }
 
     /// Looks after a content as soon as possible.
-    pub(super) fn add(&mut self, now: Instant, content: ListedContent, aim: HolderAim) {
-        match self.urgent.len() < WAITING_MAX {
-            true => self.urgent.push_back((content, aim)),
-            false => self.hurry(now),
-        }
-    }
-
-    /// Returns the purpose of the work on a content that is in progress, or will be repeated.
-    pub(super) fn aim_of(&self, id: &ContentId) -> Option<HolderAim> {
-        let working = self.working.get(id).map(|it| it.1);
-        working.or_else(|| Some(self.short.get(id)?.aim))
-    }
-
-    /// Spreads contents again, unless they are scheduled already.
-    pub(super) fn spread(&mut self, now: Instant, mut ids: Vec<ContentId>) {
-        ids.retain(|id| !self.short.contains_key(id) && !self.working.contains_key(id));
-        if ids.is_empty() {
-            return;
-        }
-        let queued = BTreeSet::from_iter(self.urgent.iter().map(|(it, _)| it.id));
-        for id in ids.into_iter().filter(|id| !queued.contains(id)) {
-            self.add(now, ListedContent { id, is_whole: true }, HolderAim::Spread);
+    pub(super) fn add(&mut self, now: Instant, id: ContentId, aim: HolderAim) {
+        if aim == HolderAim::Evict {
+            self.evictions.push_back(id);
+        } else if self.queued.insert(id) {
+            self.urgent.push_back(id);
+            self.arrived.entry(id).or_insert(now);
         }
     }
 
     /// Looks after all contents soon, because other members should hold some of them.
     pub(super) fn hurry(&mut self, now: Instant) {
-        let sweep = &mut self.sweep;
-        sweep.next_at = now;
-        sweep.is_urgent = true;
-        sweep.again = !sweep.is_over;
+        self.sweep.hurry(now);
         self.retry(now);
     }
 
-    /// Looks again after the contents that too few members keep, because members have returned or
-    /// have room again.
+    /// Looks after all stored contents soon, because some may belong to deleted files.
+    pub(super) const fn sweep_soon(&mut self, now: Instant) {
+        self.sweep.hurry(now);
+    }
+
+    /// Looks again after the contents that are not safe, because members have returned or have room again.
     pub(super) fn retry(&mut self, now: Instant) {
-        for (id, short) in &mut self.short {
-            short.due = now;
-            short.tries = 0;
-            short.is_undecided = true;
-            self.due.insert((now, *id));
+        for open in self.open.values_mut() {
+            open.due = now;
+            open.tries = 0;
+            open.verdict.is_decided = false;
         }
-        self.due.retain(|(at, _)| *at == now);
-        for (id, work) in &self.working {
-            self.repeats.entry(*id).or_insert(*work);
+        self.due = self.open.keys().map(|id| (now, *id)).collect();
+
+        for (id, aim) in &self.working {
+            self.repeats.entry(*id).or_insert(*aim);
         }
     }
 
     /// Notes whether other members can keep contents. Without any, nothing is tried again until the
     /// members change.
     pub(super) fn note_others(&mut self, plan: &HolderPlan) {
-        self.is_alone = !plan.has_others();
         self.reaches_others = plan.reaches_others();
+        self.has_to_deliver = plan.has_others() && !plan.is_safe_place();
     }
 
     /// Hands over all contents, because the node is about to leave the mesh.
@@ -207,25 +183,27 @@ impl CareSchedule {
         if self.working.len() >= WORKING_MAX {
             return None;
         }
-        while let Some((content, aim)) = self.next_waiting(now) {
-            if self.begin(content, aim) {
-                return Some(ScheduledCare::LookAfter(content, aim));
+
+        while let Some(id) = self.evictions.pop_front() {
+            if self.begin(id, HolderAim::Evict) {
+                return Some(ScheduledCare::LookAfter(id, HolderAim::Evict));
             }
-            if aim.is_spread() {
-                self.repeats.insert(content.id, (content, aim));
-            } else if aim == HolderAim::Evict {
-                // The ledger counts on this eviction. After other repeated work, it chooses anew.
-                self.repeats.entry(content.id).or_insert((content, aim));
-            }
+            // The ledger counts on this eviction. After other repeated work, it chooses anew.
+            self.repeats.entry(id).or_insert(HolderAim::Evict);
         }
-        let aim = match self.is_leaving {
-            true => HolderAim::Spread,
-            false => HolderAim::Maintain,
-        };
-        while let Some(content) = self.sweep.next_listed(now) {
-            if self.begin(content, aim) {
-                return Some(ScheduledCare::LookAfter(content, aim));
+
+        let aim = HolderAim::Repair;
+        while let Some(id) = self.next_waiting(now) {
+            if self.begin(id, aim) {
+                return Some(ScheduledCare::LookAfter(id, aim));
             }
+            self.repeats.insert(id, aim);
+        }
+        while let Some(id) = self.sweep.next_listed(now) {
+            if self.begin(id, aim) {
+                return Some(ScheduledCare::LookAfter(id, aim));
+            }
+            self.repeats.entry(id).or_insert(aim);
         }
         self.sweep.next_page(now).map(ScheduledCare::List)
     }
@@ -235,18 +213,16 @@ impl CareSchedule {
         if self.working.len() >= WORKING_MAX {
             return None;
         }
-        if !self.urgent.is_empty() {
+        if !self.urgent.is_empty() || !self.evictions.is_empty() {
             return Some(Instant::now());
         }
         let retry = self.due.first().map(|(at, _)| *at);
-        let sweep = (!self.sweep.is_listing).then_some(self.sweep.next_at);
-        retry.into_iter().chain(sweep).min()
+        retry.into_iter().chain(self.sweep.due_at()).min()
     }
 
     /// Takes in the listed contents.
-    pub(super) fn handle_listed(&mut self, listed: Vec<ListedContent>) {
-        self.sweep.is_listing = false;
-        self.sweep.listed = listed;
+    pub(super) fn handle_listed(&mut self, listed: Vec<ContentId>) {
+        self.sweep.handle_listed(listed);
     }
 
     /// Notes the result of the work on a content, and returns the purpose of this work.
@@ -256,275 +232,239 @@ impl CareSchedule {
         id: ContentId,
         result: CareResult,
     ) -> Option<HolderAim> {
-        let (content, aim) = self.working.remove(&id)?;
-        match (aim, result) {
-            (_, CareResult::Deleted) => self.forget(id),
-            (HolderAim::Free | HolderAim::Evict, _) => {
-                let short = self.short.get(&id);
-                self.due.extend(short.map(|short| (short.due, id)));
-            }
-            (
-                HolderAim::Maintain
-                | HolderAim::Spread
-                | HolderAim::Deliver
-                | HolderAim::SpreadLent,
-                _,
-            ) => {
-                self.note_copies(now, (content, aim), result);
-            }
+        let aim = self.working.remove(&id)?;
+        let repeated = self.repeats.remove(&id);
+
+        if aim == HolderAim::Evict && result != CareResult::Deleted {
+            self.due.extend(self.open.get(&id).map(|it| (it.due, id)));
+        } else {
+            self.note_result(now, id, result);
         }
-        if let Some((content, aim)) = self.repeats.remove(&id)
-            && result != CareResult::Deleted
-        {
-            self.short.entry(id).and_modify(|it| it.is_undecided = true);
-            self.add(now, content, aim);
+
+        if let Some(aim) = repeated {
+            self.open
+                .entry(id)
+                .and_modify(|it| it.verdict.is_decided = false);
+            self.add(now, id, aim);
         }
         Some(aim)
     }
 
-    /// Notes whether enough members keep a content.
-    fn note_copies(
-        &mut self,
-        now: Instant,
-        (content, aim): (ListedContent, HolderAim),
-        result: CareResult,
-    ) {
-        let id = content.id;
-        let before = self.short.get(&id).copied();
-        let (others, taking, is_undecided, is_safe) = match result {
-            CareResult::Safe | CareResult::Deleted => return self.forget(id),
-            CareResult::Short {
-                others,
-                taking,
-                is_undecided,
-                is_safe,
-            } => (others, taking, is_undecided, is_safe),
-            // The state of an old content is known from the last sweep.
-            CareResult::Presumed | CareResult::Open | CareResult::InUse
-                if before.is_none() && aim == HolderAim::Maintain =>
-            {
-                if content.is_whole && self.unconfirmed.len() < WAITING_MAX {
-                    self.unconfirmed.insert(id);
-                }
-                return;
-            }
-            CareResult::Presumed | CareResult::Open | CareResult::InUse => {
-                let known = |it: ShortContent| (it.others, it.taking, true, it.is_safe);
-                before.map_or((0, 0, true, false), known)
-            }
+    fn note_result(&mut self, now: Instant, id: ContentId, result: CareResult) {
+        let before = self.forget(id);
+        let arrived = if self.queued.contains(&id) {
+            self.arrived.get(&id).copied()
+        } else {
+            self.arrived.remove(&id)
         };
-        // No safe place had this content at the last inquiry, so the next inquiry presumes no copy.
-        let is_doubted = result == CareResult::Presumed && (others == 0 || !is_safe);
-        let aim = match is_doubted && aim != HolderAim::SpreadLent {
-            true => HolderAim::Spread,
-            false => aim,
+
+        let verdict = match result {
+            CareResult::Settled | CareResult::Deleted => return,
+            CareResult::Unsettled(verdict) => verdict,
+            CareResult::Postponed => NO_LACK,
+            CareResult::Open => CareVerdict::default(),
         };
-        self.forget(id);
-        if self.short.len() >= WAITING_MAX {
+        if self.open.len() >= OPEN_MAX && verdict.is_delivered && verdict.others > 0 {
             return;
         }
-        let tries = before.map_or(0, |before| before.tries);
-        let max = match self.is_leaving {
-            true => RETRY_MAX_LEAVING,
-            false => RETRY_MAX,
-        };
-        // A member takes contents in turn, so early inquiries about a long backlog find no copy.
-        let backlog = if taking > 0 { self.totals.contents } else { 0 };
-        let least = Duration::from_millis(TAKE_MS_EACH * backlog).min(TAKE_WAIT_MAX);
-        let wait = (RETRY_FIRST * 2_u32.saturating_pow(tries.min(16)))
-            .max(least)
-            .min(max);
-        // In an archive without room for second copies, nearly all contents would be retried for ever.
-        let is_refused = is_safe && taking == 0 && !is_undecided && wait >= RETRY_MAX;
-        let due = match self.is_alone || is_refused {
-            true => now + SWEEP_EVERY,
-            false => now + wait,
-        };
-        let short = ShortContent {
-            content,
-            aim,
-            others,
-            taking,
-            is_undecided,
-            is_safe,
+
+        let tries = before.map_or(0, |it| it.tries);
+        let open = OpenContent {
+            verdict,
+            is_unrecorded: matches!(result, CareResult::Open | CareResult::Postponed),
+            since: before.map_or(arrived, |it| it.since),
             tries: tries + 1,
-            due,
+            due: now + self.pause_after(result, tries),
         };
-        self.short.insert(id, short);
-        self.due.insert((due, id));
-        self.totals.contents += 1;
-        if others == 0 {
-            self.totals.alone += 1;
-            self.totals.alone_bytes += id.bytes;
+        self.open.insert(id, open);
+        self.due.insert((open.due, id));
+        self.totals.count(id, &open, u64::wrapping_add);
+    }
+
+    fn pause_after(&self, result: CareResult, tries: u32) -> Duration {
+        let max = if self.is_leaving {
+            RETRY_MAX_LEAVING
+        } else {
+            RETRY_MAX
+        };
+        let pause = RETRY_FIRST * 2_u32.saturating_pow(tries.min(16));
+        let CareResult::Unsettled(verdict) = result else {
+            return pause.min(max);
+        };
+
+        // In an archive without room for second copies, nearly all contents would be retried for ever.
+        let is_refused = verdict.is_delivered && verdict.taking == 0 && verdict.is_decided;
+        if !self.reaches_others || is_refused && pause.min(max) >= RETRY_MAX {
+            return SWEEP_EVERY;
         }
-        if !is_safe {
-            self.totals.not_safe.count += 1;
-            self.totals.not_safe.bytes += id.bytes;
+
+        // A member takes contents in turn, so early inquiries about a long backlog find no copy.
+        let backlog = if verdict.is_decided && verdict.taking == 0 {
+            0
+        } else {
+            self.open.len() as u64
+        };
+        let least = Duration::from_millis(TAKE_MS_EACH * backlog).min(TAKE_WAIT_MAX);
+        pause.max(least).min(max)
+    }
+
+    /// Returns the next content that is new, or not safe.
+    fn next_waiting(&mut self, now: Instant) -> Option<ContentId> {
+        if let Some(id) = self.urgent.pop_front() {
+            self.queued.remove(&id);
+            return Some(id);
         }
+        self.due.first().filter(|it| it.0 <= now)?;
+        self.due.pop_first().map(|it| it.1)
     }
 
-    /// Returns the new contents that no other member is known to keep.
-    pub(super) fn alone(&self) -> BTreeSet<ContentId> {
-        let new = self.unexamined().filter(|it| it.1.is_spread());
-        let short = self.short.values().filter(|it| it.others == 0);
-        short
-            .map(|it| it.content.id)
-            .chain(new.map(|(it, _)| it.id))
-            .collect()
+    /// Notes that the plan works on a content, unless it does already.
+    fn begin(&mut self, id: ContentId, aim: HolderAim) -> bool {
+        let is_new = !self.working.contains_key(&id);
+        if is_new {
+            self.working.insert(id, aim);
+            // The end of this work schedules the next retry.
+            if let Some(open) = self.open.get(&id) {
+                self.due.remove(&(open.due, id));
+            }
+        }
+        is_new
     }
 
-    /// Returns the contents that are not known to be safe, as far as they were noticed.
-    pub(super) fn not_safe(&self) -> BTreeSet<ContentId> {
-        let short = self.short.values().filter(|it| !it.is_safe);
-        short
-            .map(|it| it.content.id)
-            .chain(self.unexamined().map(|(it, _)| it.id))
-            .collect()
+    fn forget(&mut self, id: ContentId) -> Option<OpenContent> {
+        let open = self.open.remove(&id)?;
+        self.due.remove(&(open.due, id));
+        self.totals.count(id, &open, u64::wrapping_sub);
+        Some(open)
     }
+}
 
-    /// Returns the contents that wait for the first inquiry about their copies.
-    fn unexamined(&self) -> impl Iterator<Item = &(ListedContent, HolderAim)> {
-        let waiting = self.urgent.iter().chain(self.working.values());
-        waiting.filter(|(it, aim)| !aim.is_removal() && !self.short.contains_key(&it.id))
-    }
-
+/// The reports and the waits.
+impl CareSchedule {
     pub(super) const fn short(&self) -> ShortTotals {
         self.totals
     }
 
-    /// Whether a node that is about to leave has handed over all that others take.
-    pub(super) fn is_handed_over(&self) -> bool {
-        let is_settled = |short: &ShortContent| {
-            let is_refused = self.is_alone || short.tries >= TRIES_LEAVING;
-            short.taking == 0 && (short.others > 0 || is_refused)
-        };
-        self.is_examined() && self.short.values().all(is_settled)
+    /// Returns the contents that wait for a verdict. An earlier one may be from before a new file.
+    fn unexamined(&self) -> impl Iterator<Item = ContentId> {
+        let swept = self.working.iter().filter(|(id, aim)| {
+            **aim != HolderAim::Evict
+                && !self.open.contains_key(id)
+                && !self.arrived.contains_key(id)
+        });
+        self.arrived.keys().chain(swept.map(|it| it.0)).copied()
     }
 
-    /// Returns the number of contents that no other member is known to keep.
-    pub(super) fn left(&self) -> usize {
-        let alone = self.short.values().filter(|short| short.others == 0);
-        alone.count() + self.urgent.len() + self.working.len() + self.sweep.listed.len()
-    }
-
-    /// Returns the number of contents that are being copied, or that are not safe if `others_min` is
-    /// not 0. A caller waits for them, so they are examined again soon.
+    /// Whether a wait depends on a content.
     ///
     /// A content without another copy also counts until the reachable members have refused it.
-    pub(super) fn undelivered(&mut self, now: Instant, others_min: usize) -> usize {
-        if others_min > 0 {
-            for id in std::mem::take(&mut self.unconfirmed) {
-                self.add(now, ListedContent { id, is_whole: true }, HolderAim::Spread);
-            }
-        }
-        let is_open = |short: &ShortContent| {
-            let may_be_taken = short.others == 0 && short.is_undecided && self.reaches_others;
-            may_be_taken || short.taking > 0 || others_min > 0 && !short.is_safe
-        };
-        let (soon, mut open) = (now + RETRY_FIRST, 0);
-        for (id, short) in self.short.iter_mut().filter(|(_, short)| is_open(short)) {
-            open += 1;
-            if short.due > soon && self.due.remove(&(short.due, *id)) {
-                short.due = soon;
+    const fn is_awaited(&self, verdict: &CareVerdict) -> bool {
+        let may_be_taken = verdict.others == 0 && !verdict.is_decided && self.reaches_others;
+        may_be_taken || verdict.taking > 0 || self.has_to_deliver && !verdict.is_delivered
+    }
+
+    /// Returns the contents on which a wait depends, as far as they were noticed.
+    pub(super) fn awaited(&self) -> BTreeSet<ContentId> {
+        let open = self.open.iter().filter(|it| self.is_awaited(&it.1.verdict));
+        open.map(|it| *it.0).chain(self.unexamined()).collect()
+    }
+
+    /// Returns their number. A caller waits for them, so they are examined again soon after `from`.
+    pub(super) fn undelivered(&mut self, from: Instant) -> usize {
+        let awaited = self.awaited();
+        let soon = from + RETRY_FIRST;
+        for id in &awaited {
+            if let Some(open) = self.open.get_mut(id)
+                && open.due > soon
+                && self.due.remove(&(open.due, *id))
+            {
+                open.due = soon;
                 self.due.insert((soon, *id));
             }
         }
-        (open + self.unexamined().count()).max(usize::from(self.sweep.is_urgent))
+        awaited.len()
     }
 
-    /// Whether no content is new, or known to lack copies.
-    pub(super) fn is_idle(&self) -> bool {
-        self.urgent.is_empty() && self.working.is_empty() && self.short.is_empty()
+    /// Whether members have changed, and the sweep has not reached all contents since.
+    pub(super) const fn is_hurried(&self) -> bool {
+        self.sweep.is_urgent
+    }
+
+    /// Whether a node that is about to leave has handed over all that others take.
+    pub(super) fn is_handed_over(&self) -> bool {
+        let is_settled = |open: &OpenContent| {
+            let is_refused = !self.reaches_others || open.tries >= TRIES_LEAVING;
+            open.verdict.taking == 0 && (open.verdict.others > 0 || is_refused)
+        };
+        self.is_examined() && self.open.values().all(is_settled)
+    }
+
+    /// Returns the contents that no other member is known to have.
+    pub(super) fn left(&self) -> BTreeSet<ContentId> {
+        let alone = self.open.iter().filter(|it| it.1.verdict.others == 0);
+        let unexamined = self.unexamined().chain(self.sweep.listed.iter().copied());
+        alone.map(|it| *it.0).chain(unexamined).collect()
+    }
+
+    /// Adds the contents that zones lack to their backlogs. `order` has the zones of the map.
+    pub(super) fn report_zones(
+        &self,
+        now: Instant,
+        order: &BTreeSet<String>,
+        zones: &mut BTreeMap<String, ZoneBacklog>,
+    ) {
+        let new = self
+            .arrived
+            .iter()
+            .filter(|it| !self.open.contains_key(it.0));
+        let new = new.map(|it| (0, Some(*it.1)));
+        let open = self
+            .open
+            .values()
+            .map(|it| (it.verdict.served_zones, it.since));
+
+        for (zone, bit) in order.iter().zip(0..u64::BITS) {
+            let Some(backlog) = zones.get_mut(zone) else {
+                continue;
+            };
+            let all = open.clone().chain(new.clone());
+            for (_, since) in all.filter(|(served, _)| served >> bit & 1 == 0) {
+                backlog.contents += 1;
+                backlog.predates_start |= since.is_none();
+                backlog.include_age(now - since.unwrap_or(self.started));
+            }
+        }
     }
 
     /// Whether all contents were looked after since the last change of members.
     pub(super) fn is_examined(&self) -> bool {
-        let sweep = &self.sweep;
-        sweep.is_over && !sweep.is_urgent && self.urgent.is_empty() && self.working.is_empty()
+        self.has_swept() && !self.sweep.is_urgent && self.unexamined().next().is_none()
+    }
+
+    /// The same, and each of them has its location.
+    pub(super) fn is_recorded(&self) -> bool {
+        self.is_examined() && self.totals.unrecorded == 0
     }
 
     /// Whether a sweep has reached all contents since the start.
     pub(super) const fn has_swept(&self) -> bool {
         self.sweep.has_ended_once
     }
-
-    /// Returns the next content that is new, or kept by too few members.
-    fn next_waiting(&mut self, now: Instant) -> Option<(ListedContent, HolderAim)> {
-        if let Some(waiting) = self.urgent.pop_front() {
-            return Some(waiting);
-        }
-        let (at, id) = self.due.first().copied()?;
-        if at > now {
-            return None;
-        }
-        self.due.remove(&(at, id));
-        let short = self.short.get(&id)?;
-        Some((short.content, short.aim))
-    }
-
-    /// Notes that the plan works on a content, unless it does already.
-    fn begin(&mut self, content: ListedContent, aim: HolderAim) -> bool {
-        let is_new = !self.working.contains_key(&content.id);
-        if is_new {
-            self.working.insert(content.id, (content, aim));
-            // The end of this work schedules the next retry.
-            if let Some(short) = self.short.get(&content.id) {
-                self.due.remove(&(short.due, content.id));
-            }
-        }
-        is_new
-    }
-
-    fn forget(&mut self, id: ContentId) {
-        self.unconfirmed.remove(&id);
-        let Some(short) = self.short.remove(&id) else {
-            return;
-        };
-        self.due.remove(&(short.due, id));
-        self.totals.contents -= 1;
-        if short.others == 0 {
-            self.totals.alone -= 1;
-            self.totals.alone_bytes -= id.bytes;
-        }
-        if !short.is_safe {
-            self.totals.not_safe.count -= 1;
-            self.totals.not_safe.bytes -= id.bytes;
-        }
-    }
 }
 
-impl CareSweep {
-    fn next_listed(&mut self, now: Instant) -> Option<ListedContent> {
-        if self.next_at > now {
-            return None;
+impl ShortTotals {
+    fn count(&mut self, id: ContentId, open: &OpenContent, sum: fn(u64, u64) -> u64) {
+        let verdict = open.verdict;
+        self.contents = sum(self.contents, u64::from(verdict.state != CopyState::Safe));
+        self.unrecorded = sum(self.unrecorded, u64::from(open.is_unrecorded));
+        if verdict.others == 0 && verdict.state != CopyState::Safe {
+            self.alone = sum(self.alone, 1);
+            self.alone_bytes = sum(self.alone_bytes, id.bytes);
         }
-        let next = self.listed.pop();
-        if next.is_some() && !self.is_urgent {
-            self.next_at = now + SWEEP_PAUSE;
+        if !verdict.is_delivered {
+            self.not_safe.count = sum(self.not_safe.count, 1);
+            self.not_safe.bytes = sum(self.not_safe.bytes, id.bytes);
         }
-        next
-    }
-
-    /// Returns the first byte of the contents to list, if it is time.
-    fn next_page(&mut self, now: Instant) -> Option<u8> {
-        if self.is_listing || self.next_at > now || !self.listed.is_empty() {
-            return None;
-        }
-        if self.is_over {
-            self.is_over = false;
-            self.pages = 0..=u8::MAX;
-        }
-        let page = self.pages.next();
-        self.is_listing = page.is_some();
-        if page.is_none() {
-            self.is_over = true;
-            self.has_ended_once = true;
-            self.is_urgent = std::mem::take(&mut self.again);
-            if !self.is_urgent {
-                self.next_at = now + SWEEP_EVERY;
-            }
-        }
-        page
     }
 }
 

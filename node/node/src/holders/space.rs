@@ -4,6 +4,7 @@ use meshwork_base::byte_size::ByteSize;
 use meshwork_protocol::MemberRoom;
 use meshwork_sync::MemberTier;
 
+use crate::copies::survey::ROOM_UNIT_MIB;
 use crate::setup::settings::Settings;
 
 /// The space that the settings of a node allow.
@@ -36,9 +37,6 @@ const USUAL_PART: u64 = 4;
 const WARM_CACHE_PART: u64 = 2;
 /// A cold member leaves only this part out of its room, and may use half of it for its cache.
 const COLD_SPARE_PART: u64 = 10;
-/// The least room that a node offers, and the unit of the weights in the placement: 128 MiB. The
-/// greatest weight stands for 4 TiB and more.
-pub(super) const ROOM_UNIT_MIB: u64 = 128;
 
 impl FileSpace {
     pub(crate) fn of(settings: &Settings) -> Self {
@@ -89,18 +87,14 @@ pub(super) fn offered(limits: SpaceLimits, kept_bytes: u64, before: MemberRoom) 
     MemberRoom {
         mib: if stays { before.mib } else { 1 << mib.ilog2() },
         is_full: mib.saturating_sub(kept_mib) < needed,
+        store: None,
     }
-}
-
-/// Returns the weight of a member in the placement of contents.
-pub(crate) fn weight_of(room: MemberRoom) -> u16 {
-    let weight = (room.mib / ROOM_UNIT_MIB).min(1 << 15);
-    u16::try_from(weight).expect("it is at most 2^15")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::copies::survey::weight_of;
 
     const GIB: u64 = 1 << 30;
 
@@ -163,7 +157,7 @@ mod tests {
         let weight = |mib| {
             weight_of(MemberRoom {
                 mib,
-                is_full: false,
+                ..MemberRoom::default()
             })
         };
         assert_eq!([0, 128, 64 << 10].map(weight), [0, 1, 512]);

@@ -1,22 +1,37 @@
 //! The work of a node on its contents that waits for the disk, for keys or for members.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
 
+use futures::future::join_all;
+use meshwork_base::locked::Locked;
+use meshwork_base::platform::blocking;
+use meshwork_crdt::ReplicaId;
 use meshwork_membership::NodeId;
-use meshwork_protocol::internals::{TierSurvey, survey_tiers};
-use meshwork_protocol::{MemberRoom, RoomSurvey};
-use meshwork_store::content::{ContentId, ContentStore, ListedContent};
+use meshwork_protocol::MemberRoom;
+use meshwork_protocol::internals::survey_tiers;
+use meshwork_store::content::{ContentId, ListedContent};
 use meshwork_store::file_value::{FileReference, FileValue};
 use meshwork_sync::{Key, MemberTier, Right};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::{Instant, sleep};
 
-use super::need::{copies_of, files_of, may_need, read_references, retire};
-use super::plan::{CareResult, ContentNeed, HeldPart};
+use super::need::{
+    copies_of, current_files_of, files_of, has_reference, may_need, read_references, retire,
+};
+use super::plan::{
+    CareResult, ContentNeed, HeldPart, HolderAim, NeededContent, OwnCopies, OwnDuty,
+};
 use super::readers::check_reader;
 use super::service::room::CountedFolders;
+use crate::copies::record::{LocationChange, change_locations, read_record};
+use crate::copies::survey::HolderSurvey;
 use crate::driver::reply;
 use crate::mesh::serving::member_may;
 use crate::mesh::{Mesh, WeakMesh};
+use crate::transfer::members::ContentTier;
+use crate::transfer::record::ContentRecord;
 use crate::transfer::{
     ContentClaim, Contents, DeletedContent, FetchContent, KeepAnswer, KeepWish, WrittenReference,
 };
@@ -25,12 +40,14 @@ use crate::transfer::{
 #[derive(Debug)]
 pub(super) enum ServiceEvent {
     /// The survey is missing if the node stops.
-    Surveyed(Option<HolderSurvey>),
+    Surveyed(Option<Box<SurveyedNode>>),
     Counted(CountedFolders),
     /// The note of the cached contents was stored, which ends a count.
     Noted,
     Listed(Vec<ListedContent>),
-    Needed(ContentId, ContentNeed),
+    Needed(ContentId, ContentNeed, OwnCopies),
+    /// A change of a record has ended. It has failed if the second value is `None`.
+    Recorded(ContentId, Option<()>),
     /// The answers of a member, or nothing if it has not answered.
     Asked(AskedMember, Option<Vec<KeepAnswer>>),
     /// The disk was read for the questions of a member.
@@ -42,12 +59,11 @@ pub(super) enum ServiceEvent {
     Served,
 }
 
-/// The facts about members that decide where contents are stored.
+/// The members, and the replica id of this node's writes.
 #[derive(Debug)]
-pub(super) struct HolderSurvey {
-    pub(super) room: RoomSurvey,
-    pub(super) tiers: TierSurvey,
-    pub(super) zones: BTreeSet<String>,
+pub(super) struct SurveyedNode {
+    pub(super) survey: HolderSurvey,
+    pub(super) writer: ReplicaId,
 }
 
 /// A question of the plan to a member.
@@ -70,8 +86,8 @@ pub(super) struct AskedMember {
 pub(super) struct KeepRequest {
     pub(super) from: NodeId,
     pub(super) wishes: Vec<(ContentId, KeepWish)>,
-    /// The parts of these contents that the disk had when there had been this number of deletions.
-    pub(super) held: Vec<HeldPart>,
+    /// The copies of these contents that the disk had when there had been this number of deletions.
+    pub(super) own: Vec<OwnCopies>,
     pub(super) deletions: u64,
     pub(super) answer: oneshot::Sender<Vec<KeepAnswer>>,
 }
@@ -81,19 +97,45 @@ pub(super) struct KeepRequest {
 pub(super) struct HolderTools {
     pub(super) mesh: WeakMesh,
     pub(super) contents: Contents,
+    /// The namespaces that this node has mirrored since its start, because it is cold storage.
+    pub(super) mirrored: Arc<Locked<BTreeSet<String>>>,
+    /// Limits the threads that look for own copies, because each thread keeps memory of its own.
+    pub(super) looks: Arc<Semaphore>,
 }
+
+/// The longest time for which a fetch waits for a synced folder, and the interval of its looks.
+const FOLDER_ARRIVES_WITHIN: Duration = Duration::from_secs(15);
+const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 impl KeepRequest {
     /// Reads from the disk which of the contents this node has.
-    pub(super) fn look(mut self, store: &ContentStore) -> ServiceEvent {
-        let wishes = self.wishes.iter();
-        let held = wishes.map(|(id, _)| match store.has_whole(*id) {
-            true => HeldPart::Whole,
-            false => HeldPart::Less,
-        });
-        self.held = held.collect();
+    pub(super) fn look(mut self, contents: &Contents) -> ServiceEvent {
+        self.own = self
+            .wishes
+            .iter()
+            .map(|&(id, wish)| {
+                let mut own = own_copies(contents, id);
+                if wish == KeepWish::Verify && own.is_stored() && !contents.verify(id) {
+                    own.held = HeldPart::Nothing;
+                }
+                own
+            })
+            .collect();
         ServiceEvent::Looked(self)
     }
+}
+
+/// Finds the whole copies of a content on this node. This blocks.
+pub(super) fn own_copies(contents: &Contents, id: ContentId) -> OwnCopies {
+    // A file of a wrong length has the name of a whole content, and does not open.
+    let store = contents.store();
+    let held = if store.has_whole(id) && !matches!(store.find(id), Ok(None)) {
+        HeldPart::Whole
+    } else {
+        HeldPart::Nothing
+    };
+    let folder = contents.loans().form(id);
+    OwnCopies { held, folder }
 }
 
 impl HolderTools {
@@ -104,11 +146,10 @@ impl HolderTools {
         };
         let survey = mesh.call(move |node, clock| {
             node.offer_room(clock.now, offered);
-            HolderSurvey {
-                room: node.survey_room(clock.now),
-                tiers: survey_tiers(node),
-                zones: node.content_zones(),
-            }
+            Box::new(SurveyedNode {
+                survey: HolderSurvey::of(node, clock.now),
+                writer: node.replication().writer(),
+            })
         });
         ServiceEvent::Surveyed(survey.await)
     }
@@ -125,29 +166,48 @@ impl HolderTools {
         }
     }
 
-    /// Reads the references of a content.
-    pub(super) async fn read_need(self, id: ContentId) -> ServiceEvent {
+    /// Reads the references of a content, and then finds the copies on this node.
+    pub(super) async fn read_need(self, id: ContentId, aim: HolderAim) -> ServiceEvent {
         // The read may miss a reference that is added meanwhile.
         let was_owed = self.contents.owed().covers(&id.root);
-        let need = self.need(id).await;
-        let is_owed = was_owed || self.contents.owed().covers(&id.root);
-        let need = match need {
-            Some(ContentNeed::Unused) if is_owed => ContentNeed::Unknown,
-            Some(ContentNeed::Copies(copies)) if is_owed => ContentNeed::CopiesAndHere(copies),
-            Some(need) => need,
-            None => ContentNeed::Unknown,
-        };
-        ServiceEvent::Needed(id, need)
+        let mut need = self.need(id, aim).await.unwrap_or(ContentNeed::Unknown);
+        if was_owed || self.contents.owed().covers(&id.root) {
+            need = need.with_owed_reference();
+        }
+
+        let _turn = self.looks.acquire().await;
+        let contents = self.contents.clone();
+        let own = blocking(move || {
+            let mut own = own_copies(&contents, id);
+            if !own.is_stored() && !matches!(contents.store().find(id), Ok(None)) {
+                own.held = HeldPart::Part;
+            }
+            own
+        });
+        match own.await {
+            Ok(own) => ServiceEvent::Needed(id, need, own),
+            Err(_) => ServiceEvent::Needed(id, ContentNeed::Unknown, OwnCopies::STORED),
+        }
     }
 
-    async fn need(&self, id: ContentId) -> Option<ContentNeed> {
+    pub(super) async fn record(self, id: ContentId, change: LocationChange) -> ServiceEvent {
+        let is_written = match self.mesh.upgrade() {
+            Some(mesh) => change_locations(&mesh, &id.root, change).await,
+            None => false,
+        };
+        ServiceEvent::Recorded(id, is_written.then_some(()))
+    }
+
+    async fn need(&self, id: ContentId, aim: HolderAim) -> Option<ContentNeed> {
         let mesh = self.mesh.upgrade()?;
         if mesh.call(|node, _| node.is_limited()).await? {
             drop(mesh);
             return self.ask_for_need(id).await;
         }
         let kept: BTreeSet<String> = self.contents.kept().names();
-        let found = read_references(&mesh, &id.root, &kept).await;
+        let found = read_references(&mesh, &id.root, &kept, aim).await;
+        self.mirror_if_cold(&mesh, found.namespaces).await;
+
         // The members are asked without a handle of this node, which may be about to stop.
         drop(mesh);
         let mut doubtful: BTreeMap<NodeId, Vec<WrittenReference>> = BTreeMap::new();
@@ -164,15 +224,38 @@ impl HolderTools {
         Some(found.need)
     }
 
+    /// Lets cold storage mirror the names of its files, so that it can list and serve them alone.
+    async fn mirror_if_cold(&self, mesh: &Mesh, namespaces: BTreeSet<String>) {
+        if self.contents.tier_of(mesh.id()) != Some(ContentTier::Cold) {
+            return;
+        }
+
+        for namespace in namespaces {
+            let is_new = self.mirrored.lock().insert(namespace.clone());
+            if is_new && let Err(error) = mesh.keep(&namespace).await {
+                tracing::warn!(namespace, %error, "this cold storage cannot list these files without other members");
+            }
+        }
+    }
+
     /// Asks a connected member for the need, because this one may not read references.
     async fn ask_for_need(&self, id: ContentId) -> Option<ContentNeed> {
         let copies = self.contents.ask_for_copies(id).await?;
-        Some(match copies {
-            0 => ContentNeed::Unused,
-            copies if self.contents.kept().names().is_empty() => ContentNeed::Copies(copies.into()),
-            // The answer names no namespace, so the content may belong to a mirrored one.
-            copies => ContentNeed::Mirrored(copies.into()),
-        })
+        if copies == 0 {
+            return Some(ContentNeed::Unused);
+        }
+
+        // A member of 0.4.0 tells only the number of copies.
+        let told = self.contents.ask_for_records(&[id]).await.pop().flatten();
+        let mut need = NeededContent::of(ContentRecord {
+            copies: copies.into(),
+            ..told.unwrap_or_else(ContentRecord::unread)
+        });
+        // The answer names no namespace, so the content may belong to a mirrored one.
+        if !self.contents.kept().names().is_empty() {
+            need.duty = OwnDuty::Mirrored;
+        }
+        Some(ContentNeed::Needed(need))
     }
 
     /// Tells the core, and thus the other members, whether the network is metered.
@@ -197,17 +280,17 @@ impl HolderTools {
     }
 
     /// Fetches a content for another member if files refer to it.
-    pub(super) async fn take(self, id: ContentId, from: NodeId) -> ServiceEvent {
-        self.contents.loans().yield_to_burst().await;
+    pub(super) async fn take(self, id: ContentId, from: NodeId, wish: KeepWish) -> ServiceEvent {
+        if wish == KeepWish::Hold && self.is_left_to_folder(id).await {
+            return ServiceEvent::Taken(vec![(id, 0)]);
+        }
+
         let mut taken = Vec::new();
-        let fetched = match self.need(id).await {
-            Some(
-                ContentNeed::Copies(_) | ContentNeed::CopiesAndHere(_) | ContentNeed::Mirrored(_),
-            ) => {
-                self.fetch(id, vec![from], self.earlier(id, from, &mut taken).await)
-                    .await
-            }
-            Some(ContentNeed::Unknown | ContentNeed::Unused) | None => Ok(0),
+        let fetched = if self.is_needed(id).await {
+            let earlier = self.earlier(id, from, &mut taken).await;
+            self.fetch(id, vec![from], earlier).await
+        } else {
+            Ok(0)
         };
         let stored_bytes = fetched.unwrap_or_else(|error| {
             tracing::debug!(content = %id, %error, "a content was not copied to this node");
@@ -215,6 +298,55 @@ impl HolderTools {
         });
         taken.push((id, stored_bytes));
         ServiceEvent::Taken(taken)
+    }
+
+    /// Any reference is reason enough for a copy, so most fetches wait for no quorum.
+    async fn is_needed(&self, id: ContentId) -> bool {
+        let is_referred = match self.mesh.upgrade() {
+            Some(mesh) => has_reference(&mesh, &id.root).await,
+            None => false,
+        };
+        is_referred
+            || matches!(
+                self.need(id, HolderAim::Repair).await,
+                Some(ContentNeed::Needed(_))
+            )
+    }
+
+    /// Whether a synced folder has a content, leaves it out, or is still busy with the files among which it is.
+    async fn is_left_to_folder(&self, id: ContentId) -> bool {
+        let loans = self.contents.loans();
+        let Some(mesh) = self.mesh.upgrade().filter(|_| loans.has_lenders()) else {
+            return false;
+        };
+        if loans.has(id) {
+            return true;
+        }
+
+        let files = current_files_of(&mesh, &id.root).await;
+        drop(mesh);
+
+        // Without a server, the author needs this copy even of a subfolder that is left out.
+        if !self.contents.servers().is_empty() && loans.decline(id, &files) {
+            return true;
+        }
+        let folders = self.contents.follow_folders().borrow().clone();
+        if !files
+            .iter()
+            .any(|file| folders.iter().any(|it| it.covers(file)))
+        {
+            return false;
+        }
+
+        // The first pause lets the name of the file arrive.
+        let until = Instant::now() + FOLDER_ARRIVES_WITHIN;
+        while !loans.has(id) && Instant::now() < until {
+            sleep(LOOK_EVERY).await;
+            if !loans.are_working() {
+                return loans.has(id);
+            }
+        }
+        true
     }
 
     /// Returns an earlier version of a content. Versions are placed independently, so this node may
@@ -254,7 +386,12 @@ impl HolderTools {
         let fetch = async {
             self.contents.loans().hold(id).await;
             let reader = self.contents.open(id).await?.expected_at(from);
-            reader.after(earlier).fetch_all(|_| ()).await?;
+            let reader = reader.after(earlier);
+            reader.fetch_all(|_| ()).await?;
+
+            // Only a durable content gets a location.
+            let store = Arc::clone(self.contents.store());
+            blocking(move || store.find(id)?.map_or(Ok(()), |it| it.flush())).await??;
             Ok(id.bytes)
         };
         let fetched = self.contents.traffic().unless_metered(fetch).await;
@@ -264,7 +401,7 @@ impl HolderTools {
     /// Looks after a stored content as after a new one, until it is safe or deleted. This blocks.
     pub(super) fn review(self, id: ContentId) -> ServiceEvent {
         if self.contents.store().has_whole(id) {
-            self.contents.protect(id);
+            self.contents.review(id);
         }
         ServiceEvent::Served
     }
@@ -276,7 +413,7 @@ impl HolderTools {
                 self.contents.figures().note_deleted(reason);
                 CareResult::Deleted
             }
-            Ok(false) => CareResult::InUse,
+            Ok(false) => CareResult::Postponed,
             Err(error) => {
                 tracing::warn!(content = %id, %error, "a content was not deleted");
                 CareResult::Open
@@ -337,6 +474,19 @@ impl HolderTools {
     ) -> ServiceEvent {
         if let Some(mesh) = self.mesh.upgrade() {
             reply(answer, mesh.describe_for(from, keys).await);
+        }
+        ServiceEvent::Served
+    }
+
+    /// Reads the records of some contents for a limited member.
+    pub(super) async fn find_records(
+        self,
+        roots: Vec<[u8; 32]>,
+        answer: oneshot::Sender<Vec<Option<ContentRecord>>>,
+    ) -> ServiceEvent {
+        if let Some(mesh) = self.mesh.upgrade() {
+            let records = roots.into_iter().map(|root| read_record(&mesh, root));
+            reply(answer, join_all(records).await);
         }
         ServiceEvent::Served
     }

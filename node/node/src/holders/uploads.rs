@@ -15,7 +15,7 @@ const LOOK_EVERY: Duration = Duration::from_mins(1);
 
 /// Runs until the node stops.
 pub(super) async fn end_uploads(
-    HolderTools { mesh, contents }: HolderTools,
+    HolderTools { mesh, contents, .. }: HolderTools,
     mut changes: BoxStream<'static, Arc<Erasures>>,
 ) -> Option<()> {
     let (stop, mut known) = (contents.stopping(), erasures(&mesh.upgrade()?).await?);

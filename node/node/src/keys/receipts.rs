@@ -55,21 +55,12 @@ impl Mesh {
 
     /// Contents have no names, so they count only without a prefix, or while their references are owed.
     async fn undelivered_files(&self, prefix: Option<&Prefix>) -> usize {
-        let has_servers = self.call(|node, _| !node.placement().servers().is_empty());
-        let owed = self
-            .running
-            .contents
-            .as_ref()
-            .map_or(0, |it| it.owed().count(prefix));
-        match self
-            .running
-            .contents
-            .as_ref()
-            .filter(|_| prefix.is_none() && owed == 0)
-        {
-            Some(contents) if has_servers.await == Some(true) => contents.undelivered().await,
-            Some(contents) => contents.copying().await,
-            None => owed,
+        let Some(contents) = &self.running.contents else {
+            return 0;
+        };
+        match contents.owed().count(prefix) {
+            0 if prefix.is_none() => contents.undelivered().await,
+            owed => owed,
         }
     }
 
@@ -77,8 +68,8 @@ impl Mesh {
     /// before a phone sleeps.
     ///
     /// In a mesh with a single [server](crate::Builder::server), it does not wait for sleeping
-    /// replicas once the server has the writes. It also waits for the content of files, but in a
-    /// mesh without servers only while reachable members take it.
+    /// replicas once the server has the writes. It also waits until a server has the content of
+    /// each file, or any other member in a mesh without servers.
     ///
     /// # Errors
     /// The same as for [`is_synced`](Self::is_synced), if `patience` ends first. The writes are

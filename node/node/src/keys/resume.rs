@@ -3,6 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use meshwork_membership::NodeId;
+use meshwork_protocol::Node;
 use meshwork_sync::{ChangedSince, Cursor, Key, Level, LostPlace, Prefix, ReadError};
 use tokio::time::{Instant, sleep_until};
 
@@ -222,11 +224,15 @@ pub async fn is_stale_server(mesh: &Mesh, prefix: &Prefix) -> bool {
 
     let me = mesh.id();
     let is_stale = mesh.call(move |node, _| {
-        let servers = node.placement().servers();
         let misses_changes = node.replication().is_stalled(&key) || node.store_failure().is_some();
-        servers.len() > 1 && servers.contains(&me) && misses_changes
+        is_one_of_several_servers(node, me) && misses_changes
     });
     is_stale.await.unwrap_or(false)
+}
+
+pub(crate) fn is_one_of_several_servers(node: &Node, me: NodeId) -> bool {
+    let servers = node.placement().servers();
+    servers.len() > 1 && servers.contains(&me)
 }
 
 impl CursorWatch {

@@ -15,7 +15,7 @@ use super::message::{LinkError, LinkLine, LinkQuestion, LinkResult};
 use super::pull::LinkPull;
 use crate::admin::erasures::erasures;
 use crate::backup::contents::missing_contents;
-use crate::files::references::{key_of, uses_in};
+use crate::copies::uses::{key_of, uses_in};
 use crate::files::upload::{FileUpload, ReceivedFile};
 use crate::files::{FileError, files_in};
 use crate::mesh::{Options, RequestError};

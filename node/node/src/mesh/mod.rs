@@ -1,6 +1,7 @@
 //! The handle of a running node.
 
-mod handover;
+pub(crate) mod handover;
+pub(crate) mod loss;
 mod patience;
 pub(crate) mod quotas;
 pub(crate) mod schemas;
@@ -30,6 +31,7 @@ use crate::driver::{
     Command, DriverCommand, Ended, InviteError, NodeCall, NodeRequest, OpenedSession, Removal,
     RemoveError, Running, WantedInvite, mark_out,
 };
+use crate::mesh::handover::{LastCopies, StaysMember};
 use crate::mesh::session::{ClientSession, RefuseSession};
 use crate::setup::standing::Out;
 use crate::transfer::Contents;
@@ -470,25 +472,13 @@ impl Mesh {
     /// data was handed over; the rest stays in the data folder. It is `None` if the node had
     /// stopped, or if [`stay`](Self::stay) cancelled the call.
     ///
-    /// Cold storage stays a member, with the result `None`, if it has contents that no other member has
+    /// The node stays a member, with the result `None`, if it has contents that no other member has
     /// taken. Only a `patience` of zero makes it leave in any case.
     ///
     /// Use [`stop`](Self::stop) instead if the node should return later.
     pub async fn leave(&self, patience: Duration) -> Option<bool> {
-        let departure = depart(self, patience).await?;
+        let departure = depart(self, patience, LastCopies::Stay).await.ok()?;
         Some(departure.handed_over)
-    }
-
-    /// Removes a dead member for good.
-    ///
-    /// Its partitions are backfilled from the remaining replicas, and every member refuses its
-    /// connections from now on. The machine can return with a new ticket, as a new member.
-    ///
-    /// # Errors
-    /// [`RemoveError`], with [`RemoveError::Alive`] if the member is alive. Nothing has changed
-    /// then.
-    pub async fn remove_member(&self, id: NodeId) -> Result<(), RequestError<RemoveError>> {
-        self.remove(id, None).await
     }
 
     /// Removes a member for good that may be alive, and lets it hand over its data first.
@@ -520,7 +510,7 @@ impl Mesh {
         Ok(shut_out.map_err(RemoveError::from)?)
     }
 
-    async fn remove(
+    pub(crate) async fn remove(
         &self,
         id: NodeId,
         patience: Option<Duration>,
@@ -633,7 +623,9 @@ impl Mesh {
     pub async fn deliver_and_stop(&self) -> bool {
         let _stops_if_dropped = self.running.stop.drop_guard_ref();
         let departure = match self.running.is_ephemeral {
-            true => Box::pin(self.hand_over(DELIVERS_WITHIN)).await,
+            true => Box::pin(self.hand_over(DELIVERS_WITHIN, LastCopies::Stay))
+                .await
+                .ok(),
             false => None,
         };
         self.halt().await;
@@ -777,9 +769,24 @@ pub async fn placed(mesh: &Mesh) -> Option<(Placement, [Vec<Partition>; 2])> {
     .await
 }
 
+/// The same as [`remove_member`](Mesh::remove_member), whichever files the member has.
+///
+/// # Errors
+/// [`RemoveError`].
+pub async fn remove_dead_member(mesh: &Mesh, id: NodeId) -> Result<(), RequestError<RemoveError>> {
+    mesh.remove(id, None).await
+}
+
 /// The same as [`leave`](Mesh::leave), and also counts the contents that stay.
-pub async fn depart(mesh: &Mesh, patience: Duration) -> Option<Departure> {
-    let departure = mesh.hand_over(patience).await?;
+///
+/// # Errors
+/// [`StaysMember`].
+pub async fn depart(
+    mesh: &Mesh,
+    patience: Duration,
+    last_copies: LastCopies,
+) -> Result<Departure, StaysMember> {
+    let departure = Box::pin(mesh.hand_over(patience, last_copies)).await?;
     // The driver records no departure of a worker, because a worker leaves at each stop.
     if let Some(folder) = mesh.running.folder()
         && mesh.running.is_ephemeral
@@ -787,5 +794,5 @@ pub async fn depart(mesh: &Mesh, patience: Duration) -> Option<Departure> {
     {
         mark_out(folder, mesh.id(), Out::Left);
     }
-    Some(departure)
+    Ok(departure)
 }

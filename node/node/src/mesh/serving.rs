@@ -2,11 +2,12 @@
 //! them, and they may change in any release. A result is `None` if the node has stopped.
 #![allow(missing_docs, reason = "internal")]
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_crdt::CausalContext;
+use meshwork_dht::Partition;
 use meshwork_membership::{NodeId, State};
 use meshwork_protocol::Node;
 use meshwork_protocol::internals::{disk_wait, silent_members, stalled_members};
@@ -17,17 +18,7 @@ use crate::driver::limits::Limits;
 use crate::mesh::Mesh;
 use crate::spans::Span;
 use crate::transfer::Contents;
-use crate::transfer::safety::UnsafeContents;
-
-/// The other members of the mesh.
-#[derive(Debug, Default)]
-pub struct OtherMembers {
-    pub instances: BTreeMap<NodeId, u64>,
-    /// The members that are not down.
-    pub awake: BTreeSet<NodeId>,
-    /// Whether this node is a server or the only member, so that it waits for no sleeping member.
-    pub may_all_sleep: bool,
-}
+use crate::transfer::figures::UnsafeContents;
 
 /// The namespaces for claims, and their latest known acceptors.
 #[derive(Debug)]
@@ -137,7 +128,10 @@ pub async fn undelivered_keys(mesh: &Mesh, prefix: Prefix) -> Option<Undelivered
     let found = mesh.call(move |node, clock| {
         let is_current = match node.members().any(|it| it.state == State::Alive) {
             // After a restart, a complete mirror still lacks the latest changes.
-            true => !node.replication().mirrors_behind().contains_key(&mirror),
+            true => {
+                !node.replication().mirrors_behind().contains_key(&mirror)
+                    || shares_all_with_server(node)
+            }
             false => may_others_sleep(node, me),
         };
         let mut members = node.unconfirmed_servers(clock.now);
@@ -199,25 +193,10 @@ pub async fn grants_of_member(mesh: &Mesh, id: NodeId) -> Vec<Grant> {
     grants.await.flatten().unwrap_or_default()
 }
 
-/// Lists the other members, without those that have left.
-pub async fn other_members(mesh: &Mesh) -> Option<OtherMembers> {
-    let me = mesh.id();
-    let found = mesh.call(move |node, _| {
-        let members = || node.members().filter(|it| it.state != State::Left);
-        let awake = members().filter(|it| it.state != State::Down);
-        OtherMembers {
-            instances: members().map(|it| (it.id, it.meta.instance)).collect(),
-            awake: awake.map(|it| it.id).collect(),
-            may_all_sleep: may_others_sleep(node, me),
-        }
-    });
-    found.await
-}
-
-/// Opens the link to a member before a request to it.
-pub async fn wake_link(mesh: &Mesh, member: NodeId) -> Option<()> {
-    mesh.call(move |node, clock| node.wake(clock.now, member))
-        .await
+/// Whether the mesh has no other member.
+pub async fn is_only_member(mesh: &Mesh) -> bool {
+    let is_only = mesh.call(|node, _| node.members().all(|it| it.state == State::Left));
+    is_only.await == Some(true)
 }
 
 /// Reports this node's view of the claims.
@@ -295,6 +274,13 @@ pub fn set_user(mesh: &mut Mesh, user: Option<std::sync::Arc<str>>) {
 /// Returns the user that [`set_user`] has set.
 pub fn user_of(mesh: &Mesh) -> Option<&str> {
     mesh.user.as_deref()
+}
+
+/// Whether a comparison with the only server brings all of its keys here. No quorum confirms a mirror
+/// while a laptop sleeps and the server recovers from a snapshot.
+fn shares_all_with_server(node: &Node) -> bool {
+    node.placement().servers().len() == 1
+        && Partition::all().all(|it| node.replication().is_whole(it))
 }
 
 /// Whether this node is current while no other member is reachable: it is alone, or a server.

@@ -14,9 +14,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::figures::RoomUsage;
 use super::message::{
-    CONTENTS_MAX, ContentAnswer, ContentRequest, KeepAnswer, KeepWish, REFERENCES_MAX,
-    WrittenReference,
+    AccountPage, AccountQuery, CONTENTS_MAX, ContentAnswer, ContentRequest, KeepAnswer, KeepWish,
+    REFERENCES_MAX, WrittenReference,
 };
+use super::record::ContentRecord;
 use super::{ASKED_AT_ONCE, Contents, HolderErrand};
 
 /// The time for a link to wake, and the interval at which this is checked.
@@ -26,6 +27,15 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
 /// The time for which a silent member can delay a report, or a purge for each content.
 const REPORTED_WITHIN: Duration = Duration::from_secs(1);
+
+/// The speed of a slow disk.
+const VERIFIED_BYTES_PER_S: u64 = 10 << 20;
+
+/// Returns the time in which a member reads the contents that it should verify.
+pub(crate) fn time_to_verify(wishes: &[(ContentId, KeepWish)]) -> Duration {
+    let verified = wishes.iter().filter(|it| it.1 == KeepWish::Verify);
+    Duration::from_secs(verified.map(|it| it.0.bytes / VERIFIED_BYTES_PER_S).sum())
+}
 
 impl Contents {
     /// Asks a member whether it keeps contents, or can take them. Returns `None` if it does not
@@ -38,23 +48,31 @@ impl Contents {
         let mut answers = Vec::with_capacity(wishes.len());
         for wishes in wishes.chunks(CONTENTS_MAX) {
             // A fetch of a withheld content would only occupy the member, so it is postponed.
-            let sent =
-                Vec::from_iter(wishes.iter().map(
-                    |&(id, wish)| match self.0.traffic.withholds(id) {
-                        true => (id, KeepWish::Tell),
-                        false => (id, wish),
-                    },
-                ));
-            let request = ContentRequest::Keep(sent.clone());
+            let is_withheld = |it: &(ContentId, KeepWish)| self.0.traffic.withholds(it.0);
+            let sent = Vec::from_iter(wishes.iter().map(|it| {
+                let is_new = matches!(it.1, KeepWish::Hold | KeepWish::Spare);
+                let is_unknown = it.1 == KeepWish::Verify && !self.knows_locations(member);
+                if is_withheld(it) && it.1 != KeepWish::Verify || is_unknown {
+                    (it.0, KeepWish::Tell)
+                } else if is_new && !self.knows_locations(member) {
+                    (it.0, KeepWish::Take)
+                } else {
+                    *it
+                }
+            }));
+            let request = ContentRequest::Keep(sent);
             let read = |answer: ContentAnswer<'_>| {
                 let ContentAnswer::Keep(kept) = answer else {
                     return None;
                 };
                 (kept.len() == wishes.len()).then_some(kept)
             };
-            let kept = self.ask(member, &request, ANSWERS_WITHIN, read).await?;
-            for (answer, (sent, wished)) in kept.into_iter().zip(sent.iter().zip(wishes)) {
-                let is_postponed = answer == KeepAnswer::Lacks && sent != wished;
+            let patience = ANSWERS_WITHIN + time_to_verify(wishes);
+            let kept = self.ask(member, &request, patience, read).await?;
+            for (answer, wished) in kept.into_iter().zip(wishes) {
+                let is_postponed = answer == KeepAnswer::Lacks
+                    && is_withheld(wished)
+                    && !matches!(wished.1, KeepWish::Tell | KeepWish::Verify);
                 answers.push(if is_postponed {
                     KeepAnswer::Later
                 } else {
@@ -65,19 +83,14 @@ impl Contents {
         Some(answers)
     }
 
-    /// Whether one of these holders or a connected member promises to keep a content.
+    /// Whether one of these holders or a connected member can send a content now, and keeps it meanwhile.
     pub(crate) async fn is_kept_elsewhere(&self, id: ContentId, holders: Vec<NodeId>) -> bool {
-        let members = BTreeSet::from_iter(holders.into_iter().chain(self.0.net.connected()));
-        self.is_kept_by(id, members).await
-    }
-
-    /// Whether one of these members promises to keep a content.
-    pub(crate) async fn is_kept_by(&self, id: ContentId, members: BTreeSet<NodeId>) -> bool {
+        let members = BTreeSet::from_iter(holders.into_iter().chain(self.connected()));
         let wishes = [(id, KeepWish::Tell)];
         let answers = stream::iter(members).map(|it| self.ask_to_keep(it, &wishes));
         answers
             .buffer_unordered(ASKED_AT_ONCE)
-            .any(|it| ready(it.into_iter().flatten().any(KeepAnswer::has_content)))
+            .any(|it| ready(it.into_iter().flatten().any(|it| it.copy().is_some())))
             .await
     }
 
@@ -154,6 +167,58 @@ impl Contents {
         None
     }
 
+    /// Asks a server, or else another connected member, for the records of contents, because this node is
+    /// a limited member.
+    pub(crate) async fn ask_for_records(&self, ids: &[ContentId]) -> Vec<Option<ContentRecord>> {
+        let mut members = Vec::from_iter(self.connected().filter(|it| self.knows_locations(*it)));
+        members.sort_by_key(|it| !self.is_safe_on(*it));
+
+        let mut records = Vec::with_capacity(ids.len());
+        for ids in ids.chunks(CONTENTS_MAX) {
+            let request = ContentRequest::Records(ids.iter().map(|it| it.root).collect());
+            let read = |answer: ContentAnswer<'_>| {
+                let ContentAnswer::Records(told) = answer else {
+                    return None;
+                };
+                (told.len() == ids.len()).then_some(told)
+            };
+            let told = match members.first() {
+                Some(member) => {
+                    self.ask(*member, &request, super::ANSWERS_WITHIN, read)
+                        .await
+                }
+                None => None,
+            };
+            records.extend(told.unwrap_or_else(|| vec![None; ids.len()]));
+        }
+        records
+    }
+
+    /// Asks a connected replica for the totals of its records.
+    pub(crate) async fn ask_for_account(
+        &self,
+        member: NodeId,
+        query: AccountQuery,
+    ) -> Option<AccountPage> {
+        if !self.knows_locations(member) {
+            return None;
+        }
+
+        let read = |answer: ContentAnswer<'_>| {
+            let ContentAnswer::Account(page) = answer else {
+                return None;
+            };
+            page
+        };
+        self.ask(
+            member,
+            &ContentRequest::Account(query),
+            ANSWERS_WITHIN,
+            read,
+        )
+        .await
+    }
+
     /// Whether a member shows a preimage of the hash of a content, which only its holders know.
     pub(crate) async fn ask_for_proof(&self, member: NodeId, id: ContentId) -> bool {
         let request = ContentRequest::Page(id, id.shape().top());
@@ -207,6 +272,15 @@ impl Contents {
     /// Whether a connected member understands the messages that came with tiers.
     pub(crate) fn knows_tiers(&self, member: NodeId) -> bool {
         self.0.net.terms(member).speaks(Terms::V7)
+    }
+
+    /// Whether a connected member understands the messages that came with locations.
+    pub(crate) fn knows_locations(&self, member: NodeId) -> bool {
+        self.0.net.terms(member).speaks(Terms::V8)
+    }
+
+    pub(crate) fn connected(&self) -> impl Iterator<Item = NodeId> + use<> {
+        self.0.net.connected().into_iter()
     }
 
     pub(super) async fn ask<T>(

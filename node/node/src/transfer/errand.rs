@@ -16,8 +16,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::admission::{Admission, Newcomer, SpaceGrant, SpaceOutlook, SpaceWish};
 use super::figures::ReadPlace;
-use super::loans::LENT_BYTES_MAX;
-use super::message::{KeepAnswer, KeepWish, UploadOffer, WrittenReference};
+use super::message::{
+    AccountPage, AccountQuery, KeepAnswer, KeepWish, UploadOffer, WrittenReference,
+};
+use super::record::ContentRecord;
 use super::{Contents, ProviderWish};
 
 type ZoneBacklogs = BTreeMap<String, ZoneBacklog>;
@@ -54,10 +56,12 @@ pub(crate) enum HolderErrand {
         ContentClaim,
         oneshot::Sender<Option<ContentClaim>>,
     ),
-    /// A file of this node refers to a content.
-    Protect(ContentId),
-    /// A file of this node refers to a content that only a synced folder has.
-    ProtectLent(ContentId),
+    /// The locations of this node may name files that it no longer has.
+    VoidLocations,
+    /// A limited member asks for the records of contents.
+    Records(Vec<[u8; 32]>, oneshot::Sender<Vec<Option<ContentRecord>>>),
+    /// This node or a member asks for the totals of the records.
+    Account(AccountErrand),
     /// Reserve space for a content that is about to arrive.
     Admit(
         SpaceWish,
@@ -75,26 +79,18 @@ pub(crate) enum HolderErrand {
     Read(ContentId),
     /// A member passes an upload on to this node.
     Relayed(UploadOffer, Box<ContentStream>),
-    /// A synced folder has a file of another member with this content.
-    Lent(ContentId),
     /// A file with this content was purged.
     Purged(ContentId),
     /// A member asks for the descriptions of files.
     Describe(NodeId, Vec<Key>, oneshot::Sender<Vec<Option<FileValue>>>),
-    /// Count the contents that reachable members are about to get.
-    Copying(oneshot::Sender<usize>),
     /// Withheld contents may be sent again.
     Resume,
-    /// Return the new contents that no other member is known to keep.
-    Alone(oneshot::Sender<BTreeSet<ContentId>>),
-    /// Return the contents that are not known to be safe.
-    NotSafe(oneshot::Sender<BTreeSet<ContentId>>),
+    /// Return the contents on which a wait depends.
+    Awaited(oneshot::Sender<BTreeSet<ContentId>>),
     /// Add the contents that zones lack to their backlogs.
     Backlogs(ZoneBacklogs, oneshot::Sender<ZoneBacklogs>),
     /// Reserve room for an earlier version of a content.
     Reserve(ContentId, oneshot::Sender<bool>),
-    /// The user needs a content on this node no more.
-    Spare(ContentId),
     /// Return the members that probably have a content, best first.
     Holders {
         id: ContentId,
@@ -108,12 +104,29 @@ pub(crate) enum HolderErrand {
     Undelivered(oneshot::Sender<usize>),
     /// The node does not leave after its handover.
     Stay,
-    /// The node is about to leave the mesh: let other members keep its contents. The answer is the
-    /// number of contents that only this node has.
+    /// The node is about to leave the mesh: let other members keep its contents.
     HandOver {
         patience: Duration,
-        answer: oneshot::Sender<usize>,
+        answer: oneshot::Sender<LeftContents>,
     },
+}
+
+/// The contents that no other member is known to have after a handover.
+#[derive(Debug, Default)]
+pub(crate) struct LeftContents {
+    /// It is not 0 if some contents were not examined in time.
+    pub(crate) count: usize,
+    pub(crate) known: BTreeSet<ContentId>,
+}
+
+/// The reason to look after a content. Each includes the earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ReviewCause {
+    Other,
+    /// A user has written a file with it on this node.
+    Written,
+    /// The store has received it for that file.
+    Stored,
 }
 
 /// The file that gives a member the right to a content.
@@ -129,43 +142,70 @@ pub(crate) enum ContentClaim {
 /// Maximum number of errands that wait.
 pub(super) const ERRANDS_MAX: usize = 1_024;
 
+/// A question to the account, with the member that asks.
+#[derive(Debug)]
+pub(crate) struct AccountErrand {
+    pub(crate) from: NodeId,
+    pub(crate) query: AccountQuery,
+    pub(crate) answer: oneshot::Sender<Option<AccountPage>>,
+}
+
 impl Contents {
-    /// Lets other members keep a content that a file of this node refers to now. If too many
-    /// contents wait, the next regular look at this one has the same effect.
+    /// Lets other members keep a stored content that a file of this node refers to now.
     pub(crate) fn protect(&self, id: ContentId) {
-        if self.0.errands.try_send(HolderErrand::Protect(id)).is_err() {
-            tracing::debug!(content = %id, "a new content is copied to other members later");
-        }
+        self.add_review(id, ReviewCause::Stored);
     }
 
-    /// Lets a safe place keep a content that a synced folder has received. Its author may be lost.
-    pub async fn deliver(&self, id: ContentId) {
-        let errand = match id.bytes <= LENT_BYTES_MAX {
-            true => HolderErrand::Lent(id),
-            false if self.0.store.has_whole(id) => HolderErrand::Protect(id),
-            false => return,
+    /// Lets other members keep a new content of a synced folder.
+    pub fn protect_lent(&self, id: ContentId) {
+        self.add_review(id, ReviewCause::Written);
+    }
+
+    /// Looks after a content, for example because it has entered or left a synced folder.
+    pub fn review(&self, id: ContentId) {
+        self.add_review(id, ReviewCause::Other);
+    }
+
+    /// Records all copies of this node anew, because a synced folder is gone or paused.
+    pub async fn void_locations(&self) {
+        drop(self.0.errands.send(HolderErrand::VoidLocations).await);
+    }
+
+    /// The list has at most one entry for each content of this node. A dropped entry could end a wait.
+    fn add_review(&self, id: ContentId, cause: ReviewCause) {
+        let mut reviews = self.0.reviews.lock();
+        let known = reviews.entry(id).or_insert(cause);
+        *known = cause.max(*known);
+        self.0.reviews_added.notify_one();
+    }
+
+    pub(crate) fn take_reviews(&self) -> BTreeMap<ContentId, ReviewCause> {
+        std::mem::take(&mut *self.0.reviews.lock())
+    }
+
+    pub(crate) async fn reviews_added(&self) {
+        self.0.reviews_added.notified().await;
+    }
+
+    pub(crate) async fn own_account(
+        &self,
+        from: NodeId,
+        query: AccountQuery,
+    ) -> Option<AccountPage> {
+        let errand = |answer| {
+            HolderErrand::Account(AccountErrand {
+                from,
+                query,
+                answer,
+            })
         };
-        drop(self.0.errands.send(errand).await);
-    }
-
-    /// Lets other members keep a content of a synced folder, of which the store has no copy.
-    pub async fn protect_lent(&self, id: ContentId) {
-        drop(self.0.errands.send(HolderErrand::ProtectLent(id)).await);
+        run_errand(&self.0.errands, errand).await?
     }
 
     /// Counts a user's read. If too many errands wait, it has no effect on the caches.
     pub(super) fn note_read(&self, id: ContentId, place: ReadPlace) {
         self.0.figures.note_read(place);
         drop(self.0.errands.try_send(HolderErrand::Read(id)));
-    }
-
-    /// Deletes a content on this node soon, because its user needs the space, if other members
-    /// keep it. Otherwise the content stays.
-    pub fn spare(&self, id: ContentId) {
-        if self.0.store.has_whole(id) {
-            // If too many errands wait, the content stays until the cache is full.
-            drop(self.0.errands.try_send(HolderErrand::Spare(id)));
-        }
     }
 
     /// Returns the members that probably have a content, best first.
@@ -175,16 +215,9 @@ impl Contents {
         holders.unwrap_or_default()
     }
 
-    /// Returns the new contents that no other member is known to keep.
-    pub async fn alone(&self) -> BTreeSet<ContentId> {
-        let alone = run_errand(&self.0.errands, HolderErrand::Alone).await;
-        alone.unwrap_or_default()
-    }
-
-    /// Returns the contents that are not known to be safe, as far as the node has noticed them.
-    pub async fn not_safe(&self) -> BTreeSet<ContentId> {
-        let not_safe = run_errand(&self.0.errands, HolderErrand::NotSafe).await;
-        not_safe.unwrap_or_default()
+    /// Returns the contents on which a wait depends, or `None` if the node has stopped.
+    pub async fn awaited(&self) -> Option<BTreeSet<ContentId>> {
+        run_errand(&self.0.errands, HolderErrand::Awaited).await
     }
 
     /// Adds the contents that zones lack to their backlogs.
@@ -208,22 +241,13 @@ impl Contents {
 
     /// Returns the number of contents that this node still has to copy to other members.
     pub async fn undelivered(&self) -> usize {
-        run_errand(&self.0.errands, HolderErrand::Undelivered)
-            .await
-            .unwrap_or_default()
+        let count = run_errand(&self.0.errands, HolderErrand::Undelivered);
+        count.await.unwrap_or(1)
     }
 
-    /// Like [`undelivered`](Self::undelivered), but counts only copies to reachable members.
-    pub(crate) async fn copying(&self) -> usize {
-        run_errand(&self.0.errands, HolderErrand::Copying)
-            .await
-            .unwrap_or_default()
-    }
-
-    /// Lets other members keep the contents of this node, because it is about to leave. Returns the
-    /// number of contents that only this node has, or `None` if [`stay`](Self::stay) has cancelled
-    /// the call.
-    pub(crate) async fn hand_over(&self, patience: Duration) -> Option<usize> {
+    /// Lets other members keep the contents of this node, because it is about to leave. Returns `None` if
+    /// [`stay`](Self::stay) has cancelled the call.
+    pub(crate) async fn hand_over(&self, patience: Duration) -> Option<LeftContents> {
         self.0.traffic.is_leaving.store(true, Relaxed);
         let stays = CancellationToken::new();
         *self.0.leaving.lock() = Some(stays.clone());

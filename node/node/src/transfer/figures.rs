@@ -7,8 +7,6 @@ use meshwork_base::locked::Locked;
 use meshwork_protocol::FilesStatus;
 use serde::{Deserialize, Serialize};
 
-use super::safety::UnsafeContents;
-
 /// The figures that a node publishes about its contents.
 #[derive(Debug, Default)]
 pub(crate) struct ContentFigures {
@@ -53,6 +51,13 @@ impl RoomUsage {
     pub const fn free_bytes(&self) -> u64 {
         self.room_bytes.saturating_sub(self.kept_bytes)
     }
+}
+
+/// The contents on this node, or in its synced folders, that no safe place has yet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct UnsafeContents {
+    pub count: u64,
+    pub bytes: u64,
 }
 
 /// The place at which a read has found its content.

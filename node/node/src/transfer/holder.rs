@@ -280,6 +280,8 @@ impl HolderTask {
                 | ContentAnswer::Usage(_)
                 | ContentAnswer::Received(_)
                 | ContentAnswer::Stored(_)
+                | ContentAnswer::Records(_)
+                | ContentAnswer::Account(_)
                 | ContentAnswer::Sums(_),
                 _,
             ) => return Err(HolderEnd::Wrong),

@@ -62,7 +62,7 @@ impl Contents {
 
     /// Returns the silence to accept from a member that may need some time for a request. It allows
     /// for queues and lost packets.
-    pub(super) fn patience(&self, peer: NodeId, work: Duration) -> Duration {
+    pub(crate) fn patience(&self, peer: NodeId, work: Duration) -> Duration {
         work + 8 * self.round_trip(peer)
     }
 

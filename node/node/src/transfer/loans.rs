@@ -1,29 +1,57 @@
 //! The contents that synced folders lend to this node.
 //!
-//! A lent content is a source of verified bytes, and never a copy: only the store answers questions
-//! about holders.
+//! A lent content is a source of verified bytes. It counts as a [copy](crate::copies::verdict) of the
+//! current version.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::File;
 use std::io::{self, Seek};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use meshwork_base::internals::tasks::spawn;
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::blocking;
 use meshwork_store::content::{ContentId, ContentStore, GroupRanges, StoreContent};
 use meshwork_store::internals::{LentContent, LentTree};
-use tokio::time::{Instant, sleep, sleep_until};
+use meshwork_sync::Key;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::Contents;
 
 /// A synced folder.
 pub trait ContentLender: Send + Sync {
-    /// Whether the records have a file with this content.
-    fn has(&self, id: ContentId) -> bool;
+    /// Returns the form in which the records have a content.
+    fn form(&self, id: ContentId) -> FolderForm;
+    /// Returns the contents of all files.
+    fn contents(&self) -> Vec<ContentId>;
+    /// Whether a file is in a subfolder that the user has left out on this machine.
+    fn leaves_out(&self, file: &Key) -> bool;
+    /// Whether the folder has changes of the mesh that it has not applied yet.
+    fn is_working(&self) -> bool;
     /// Opens such a file if it seems unchanged. This blocks.
     fn open(&self, id: ContentId) -> Option<File>;
+}
+
+/// The form in which the synced folders have a content. Of several forms, the greatest counts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FolderForm {
+    #[default]
+    Absent,
+    /// Some folders are still being opened.
+    Unknown,
+    /// A user has freed the file, so the node takes no copy of it.
+    Freed,
+    /// A user wants to free the file, which is still there.
+    Leaving,
+    Whole,
+}
+
+/// Stands for a folder of the last run until it lends its files, and has checked their copies.
+#[derive(Debug)]
+pub struct OpeningFolder {
+    _began: Arc<Instant>,
 }
 
 /// The lent contents of a node.
@@ -44,15 +72,12 @@ struct LoanState {
     tree_bytes: u64,
     /// The latest tree that would fill the cache. Short files do not displace it.
     long_tree: Option<ContentId>,
-    burst: Option<ArrivalBurst>,
-}
-
-/// Files that have arrived in folders without a pause.
-#[derive(Clone, Copy, Debug)]
-struct ArrivalBurst {
-    first: Instant,
-    last: Instant,
-    files: usize,
+    /// The long contents whose trees are being computed for other members.
+    hashing: BTreeSet<ContentId>,
+    /// The times at which the folders began that are still being opened.
+    opening: Vec<Weak<Instant>>,
+    /// The contents that members have offered, and that belong to subfolders which are left out.
+    declined: BTreeSet<ContentId>,
 }
 
 /// The exclusive right to receive a content into a folder.
@@ -65,14 +90,18 @@ pub struct ContentArrival {
 /// Maximum length of a lent content. Its tree takes 64 MiB.
 pub const LENT_BYTES_MAX: u64 = 32 << 30;
 /// The memory for cached trees, besides the latest long tree.
-const TREE_BYTES_MAX: u64 = 8 << 20;
+const TREE_BYTES_MAX: u64 = 32 << 20;
 /// Maximum length of a file that is hashed while a member waits.
 const HASHED_BYTES_MAX: u64 = 64 << 20;
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// The least number of files in a burst, the pause that ends it, and the time for which it has priority.
-const BURST_FILES_MIN: usize = 16;
-const BURST_PAUSE: Duration = Duration::from_secs(1);
-const BURST_MAX: Duration = Duration::from_secs(15);
+/// The time after which a folder that has not opened, such as one on a dead share, counts as absent.
+const OPENS_WITHIN: Duration = Duration::from_mins(5);
+
+impl FolderForm {
+    pub const fn has_file(self) -> bool {
+        matches!(self, Self::Leaving | Self::Whole)
+    }
+}
 
 impl ContentLoans {
     pub(super) fn new(store: Arc<ContentStore>, stop: CancellationToken) -> Self {
@@ -84,9 +113,10 @@ impl ContentLoans {
     }
 
     pub fn add_lender(&self, lender: &Arc<dyn ContentLender>) {
-        let lenders = &mut self.state.lock().lenders;
-        lenders.retain(|it| it.strong_count() > 0);
-        lenders.push(Arc::downgrade(lender));
+        let state = &mut *self.state.lock();
+        state.lenders.retain(|it| it.strong_count() > 0);
+        state.lenders.push(Arc::downgrade(lender));
+        state.declined.clear();
     }
 
     fn lenders(&self) -> Vec<Arc<dyn ContentLender>> {
@@ -100,7 +130,76 @@ impl ContentLoans {
 
     /// Whether a folder probably has all of a content.
     pub fn has(&self, id: ContentId) -> bool {
-        self.opened(id).is_some() || self.lenders().iter().any(|it| it.has(id))
+        self.opened(id).is_some() || self.lenders().iter().any(|it| it.form(id).has_file())
+    }
+
+    /// Returns the form of a content. A file that has changed on the disk is absent. This blocks.
+    pub(crate) fn form(&self, id: ContentId) -> FolderForm {
+        let lenders = self.lenders();
+        let forms = lenders.iter().map(|it| (it, it.form(id)));
+        let present = forms.filter(|(lender, form)| !form.has_file() || lender.open(id).is_some());
+        let found = present.map(|it| it.1).max().unwrap_or_default();
+
+        if found != FolderForm::Absent {
+            found
+        } else if self.state.lock().declined.contains(&id) {
+            FolderForm::Freed
+        } else if self.are_opening() {
+            FolderForm::Unknown
+        } else {
+            FolderForm::Absent
+        }
+    }
+
+    /// Lets a content count as freed if the user has left out its files. Returns whether it does.
+    pub(crate) fn decline(&self, id: ContentId, files: &[Key]) -> bool {
+        let lenders = self.lenders();
+        let is_left_out = |file: &Key| lenders.iter().any(|it| it.leaves_out(file));
+
+        let is_declined = !files.is_empty() && files.iter().all(is_left_out);
+        if is_declined {
+            self.state.lock().declined.insert(id);
+        }
+        is_declined
+    }
+
+    pub(crate) fn lent(&self) -> Vec<ContentId> {
+        self.lenders().iter().flat_map(|it| it.contents()).collect()
+    }
+
+    pub(crate) fn has_lenders(&self) -> bool {
+        !self.lenders().is_empty()
+    }
+
+    pub(crate) fn are_working(&self) -> bool {
+        self.lenders().iter().any(|it| it.is_working())
+    }
+
+    /// Announces a folder. Until the result is dropped, no wait ends, and no content counts as absent.
+    pub fn expect_folder(&self) -> OpeningFolder {
+        let began = Arc::new(Instant::now());
+        let opening = &mut self.state.lock().opening;
+        opening.retain(|it| it.strong_count() > 0);
+        opening.push(Arc::downgrade(&began));
+        OpeningFolder { _began: began }
+    }
+
+    pub(crate) fn are_opening(&self) -> bool {
+        let state = self.state.lock();
+        let mut opening = state.opening.iter().filter_map(Weak::upgrade);
+        opening.any(|began| began.elapsed() < OPENS_WITHIN)
+    }
+
+    /// Hashes a new file, and keeps its tree for the members that fetch it. This blocks.
+    pub fn hash<E: From<io::Error>>(
+        &self,
+        file: File,
+        bytes: u64,
+        go_on: impl Fn() -> Result<(), E>,
+    ) -> Result<ContentId, E> {
+        let lent = Arc::new(LentContent::hash(&self.store, file, bytes, go_on)?);
+        self.remember(&lent);
+        Ok(lent.content().id())
     }
 
     fn opened(&self, id: ContentId) -> Option<Arc<LentContent>> {
@@ -144,15 +243,27 @@ impl ContentLoans {
         self.lend(id).await
     }
 
-    /// Returns a content for another member, even in part, unless this takes long.
+    /// Returns a content for another member, even in part. A long file is first hashed in the
+    /// background, and the member asks again.
     pub(super) async fn lend_soon(self: &Arc<Self>, id: ContentId) -> Option<Arc<LentContent>> {
         let is_quick = id.bytes <= HASHED_BYTES_MAX || self.state.lock().trees.contains_key(&id);
         let whole = if is_quick {
             self.lend(id).await
         } else {
-            self.opened(id)
+            self.hash_soon(id);
+            None
         };
         whole.or_else(|| self.arrived(id))
+    }
+
+    fn hash_soon(self: &Arc<Self>, id: ContentId) {
+        if self.has(id) && self.state.lock().hashing.insert(id) {
+            let loans = Arc::clone(self);
+            spawn(async move {
+                loans.lend(id).await;
+                loans.state.lock().hashing.remove(&id);
+            });
+        }
     }
 
     fn arrived(&self, id: ContentId) -> Option<Arc<LentContent>> {
@@ -220,22 +331,6 @@ impl ContentLoans {
         }
     }
 
-    /// Lets a burst of files reach their folders before this node copies them for other members.
-    /// Those members keep their copies meanwhile.
-    pub(crate) async fn yield_to_burst(&self) {
-        let end = || {
-            let burst = self
-                .state
-                .lock()
-                .burst
-                .filter(|it| it.files >= BURST_FILES_MIN)?;
-            Some((burst.last + BURST_PAUSE).min(burst.first + BURST_MAX))
-        };
-        while let Some(end) = end().filter(|it| *it > Instant::now()) {
-            sleep_until(end).await;
-        }
-    }
-
     /// Copies a content that this node has to hold from a folder to the store, if possible. If the
     /// store has any of it, a reader fills only the gaps instead.
     pub(crate) async fn hold(self: &Arc<Self>, id: ContentId) -> Option<()> {
@@ -274,6 +369,21 @@ impl Contents {
     pub fn loans(&self) -> &Arc<ContentLoans> {
         &self.0.loans
     }
+
+    /// Copies a content from a folder to the store before its file goes, if the limits allow this.
+    pub async fn keep_lent(&self, id: ContentId) {
+        if self.keeps_here(id).await {
+            return;
+        }
+        let Some(grant) = self.admit_copy(id.bytes).await else {
+            return tracing::warn!(content = %id, "the node has no room for an earlier version: only the trash of its folder has it");
+        };
+
+        if self.loans().hold(id).await.is_some() {
+            self.note_uploaded(id, Some(grant)).await;
+            self.review(id);
+        }
+    }
 }
 
 impl ContentArrival {
@@ -289,11 +399,7 @@ impl ContentArrival {
 
 impl Drop for ContentArrival {
     fn drop(&mut self) {
-        let (last, mut state) = (Instant::now(), self.loans.state.lock());
-        state.arriving.remove(&self.id);
-        let before = state.burst.filter(|it| last < it.last + BURST_PAUSE);
-        let (first, files) = before.map_or((last, 1), |it| (it.first, it.files + 1));
-        state.burst = Some(ArrivalBurst { first, last, files });
+        self.loans.state.lock().arriving.remove(&self.id);
     }
 }
 
@@ -307,8 +413,20 @@ mod tests {
     use super::*;
 
     impl ContentLender for PathBuf {
-        fn has(&self, _: ContentId) -> bool {
-            true
+        fn form(&self, _: ContentId) -> FolderForm {
+            FolderForm::Whole
+        }
+
+        fn contents(&self) -> Vec<ContentId> {
+            Vec::new()
+        }
+
+        fn leaves_out(&self, _: &Key) -> bool {
+            false
+        }
+
+        fn is_working(&self) -> bool {
+            false
         }
 
         fn open(&self, _: ContentId) -> Option<File> {
@@ -346,33 +464,6 @@ mod tests {
             let file = format!("{name}/content/{:02x}/{id}-100000", id.root[0]);
             let stored = fs::read(root.path().join(file)).unwrap();
             assert!(!stored.windows(6).any(|it| it == b"secret"));
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn only_a_burst_delays_copies_and_only_for_a_bounded_time() {
-        for (files, seconds) in [(1, 0), (16, 1), (999, 15)] {
-            let (loans, began) = (encrypted(Path::new("unused")), Instant::now());
-            let arrive = async {
-                for bytes in 1..=files {
-                    drop(
-                        loans
-                            .begin_arrival(ContentId {
-                                root: [0; 32],
-                                bytes,
-                            })
-                            .await,
-                    );
-                    if bytes >= 16 {
-                        sleep(LOOK_EVERY).await;
-                    }
-                }
-            };
-            let copy = async {
-                loans.yield_to_burst().await;
-                began.elapsed().as_secs()
-            };
-            assert_eq!(futures::future::join(arrive, copy).await.1, seconds);
         }
     }
 }

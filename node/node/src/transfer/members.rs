@@ -1,13 +1,12 @@
 //! The roles and tiers of the members, as far as transfers and reports depend on them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
 
 use meshwork_membership::{Meta, NodeId};
-use meshwork_protocol::internals::tier_of;
-use meshwork_store::content::ContentId;
+use meshwork_protocol::internals::{WRITER_FIELD, tier_of};
 use serde::{Deserialize, Serialize};
 
-use super::safety::SafePlaces;
 use super::{ContentPlaces, Contents};
 
 /// The place of a content by its use.
@@ -35,6 +34,10 @@ pub(crate) struct KnownMembers {
     /// The cold members with their names, once the mesh uses them.
     pub(crate) cold: BTreeMap<NodeId, String>,
     pub(crate) away: BTreeSet<NodeId>,
+    /// Whether all members count a file in a synced folder as a copy.
+    pub(crate) counts_folders: bool,
+    /// Whether a safe place with an offer is up.
+    pub(crate) reaches_holder: bool,
 }
 
 impl ContentTier {
@@ -54,10 +57,12 @@ impl Contents {
         *self.0.members.lock() = members;
     }
 
-    /// Notes the present metadata of this node. No news about members report a change of its duties.
+    /// Notes the present metadata of this node. No news about members report a change of its duties,
+    /// or its return from a snapshot.
     pub(crate) fn note_own_meta(&self, meta: &Meta) {
-        let duties = (meta.role(), tier_of(meta));
-        let before = self.0.own_duties.lock().replace(duties);
+        let writer = meta.field(WRITER_FIELD).map(str::to_owned);
+        let duties = (meta.role(), tier_of(meta), writer);
+        let before = self.0.own_duties.lock().replace(duties.clone());
         if before.is_some_and(|it| it != duties) {
             self.note_member();
         }
@@ -68,21 +73,36 @@ impl Contents {
         self.0.members.lock().safe.clone()
     }
 
-    /// Whether a content is safe if this member stores it. No place is safe before the node knows
-    /// the servers.
+    /// Whether a member is a server, or cold storage beside one.
     pub fn is_safe_on(&self, keeper: NodeId) -> bool {
-        let members = self.0.members.lock();
-        let servers = &members.safe;
-        let places = members.me.map(|me| SafePlaces { me, servers });
-        places.is_some_and(|it| it.contains(keeper))
+        self.0.members.lock().safe.contains(&keeper)
     }
 
-    /// Whether a content with these places is safe, and no second copy is still on its way.
-    pub(crate) async fn is_delivered(&self, id: ContentId, places: &ContentPlaces) -> bool {
-        if !places.is_safe {
-            return false;
-        }
-        places.holders.len() > 1 || !self.alone().await.contains(&id) || self.copying().await == 0
+    /// Whether another member can fetch a new file from a synced folder at once, so that the store needs no
+    /// copy of it.
+    pub fn may_only_lend(&self) -> bool {
+        let members = self.0.members.lock();
+        let is_safe_place = members.me.is_none_or(|it| members.safe.contains(&it));
+        let is_connected = self
+            .connected()
+            .any(|it| members.safe.is_empty() || members.safe.contains(&it));
+
+        members.counts_folders
+            && members.reaches_holder
+            && is_connected
+            && !is_safe_place
+            && !self.traffic().is_metered()
+    }
+
+    /// Lets the synced folders check all their contents, because other members should hold some of them.
+    pub(crate) fn note_new_holders(&self) {
+        self.0.holder_changes.fetch_add(1, Relaxed);
+        self.wake_folders();
+    }
+
+    /// Returns a number that changes whenever the holders of contents do.
+    pub fn holder_changes(&self) -> u64 {
+        self.0.holder_changes.load(Relaxed)
     }
 
     /// Returns the tier of a copy on a member, or `None` in a mesh without cold storage.
@@ -97,6 +117,14 @@ impl Contents {
         } else {
             Some(ContentTier::Hot)
         }
+    }
+
+    /// Returns the hottest tier that has a content, or `None` in a mesh without cold storage. A content
+    /// without a reachable holder is presumed to be cold.
+    pub fn tier_at(&self, places: &ContentPlaces) -> Option<ContentTier> {
+        let has_cold = !self.0.members.lock().cold.is_empty();
+        let tiers = places.holders.iter().filter_map(|it| self.tier_of(*it));
+        tiers.min().or(has_cold.then_some(ContentTier::Cold))
     }
 
     /// Returns the names of the cold members among these that are away.

@@ -13,6 +13,7 @@ use meshwork_sync::Key;
 use serde::{Deserialize, Serialize};
 
 use super::figures::RoomUsage;
+use super::record::{ContentRecord, CopyKind};
 
 /// A request to a member that may have a content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,6 +59,32 @@ pub(crate) enum ContentRequest {
     Finish(ReferenceId),
     /// Return the number of bytes in an interrupted upload.
     Received(UploadToken),
+    /// Return the records of the contents with these hashes, which a limited member cannot read itself.
+    /// This and all further requests came with version 8.
+    Records(Vec<[u8; 32]>),
+    /// Return the totals of the records that the member has as a replica.
+    Account(AccountQuery),
+}
+
+/// A question about the records in some partitions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AccountQuery {
+    /// One bit for each partition.
+    #[serde(with = "serde_bytes")]
+    pub(crate) partitions: Vec<u8>,
+    /// The records of which the answer should name some files.
+    pub(crate) named: Vec<ContentRecord>,
+}
+
+/// The totals of the records in some partitions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AccountPage {
+    /// One bit for each of the wanted partitions that the member has completely.
+    #[serde(with = "serde_bytes")]
+    pub(crate) counted: Vec<u8>,
+    /// The number of contents with each record.
+    pub(crate) classes: Vec<(ContentRecord, u64)>,
+    pub(crate) files: Vec<Key>,
 }
 
 /// The name of an upload that a member has passed on.
@@ -91,6 +118,12 @@ pub enum KeepWish {
     Written,
     /// The same for a content that a user has read.
     Read,
+    /// Like `Take`, but a file in a synced folder suffices. Since version 8.
+    Hold,
+    /// Like `Take`, for an earlier version that must displace no other content. Since version 8.
+    Spare,
+    /// Like `Tell`, but the member first reads its stored copy. Since version 8.
+    Verify,
 }
 
 /// The answer of a member.
@@ -108,12 +141,23 @@ pub enum KeepAnswer {
     /// The member has the whole content in its cache, so that it is no required copy. It will not delete
     /// it before a safe place has confirmed another copy. Before version 7, the answer is `Keeps`.
     Caches,
+    /// The member has the content only as a file of a synced folder. Before version 8, the answer is `Lacks`.
+    Lends,
 }
 
 impl KeepAnswer {
     /// Whether the member has the whole content, and will not delete the last copy.
     pub const fn has_content(self) -> bool {
         matches!(self, Self::Keeps | Self::Caches)
+    }
+
+    /// Returns the copy that the member has confirmed.
+    pub const fn copy(self) -> Option<CopyKind> {
+        match self {
+            Self::Keeps | Self::Caches => Some(CopyKind::Stored),
+            Self::Lends => Some(CopyKind::Folder),
+            Self::Takes | Self::Later | Self::Lacks => None,
+        }
     }
 }
 
@@ -148,6 +192,10 @@ pub(crate) enum ContentAnswer<'a> {
     Received(u64),
     /// The content of the upload is durable, and has its reference.
     Stored(ContentId),
+    /// The record for each hash, or nothing if it cannot be read.
+    Records(Vec<Option<ContentRecord>>),
+    /// Nothing if the asking member is limited, or the records cannot be read.
+    Account(Option<AccountPage>),
 }
 
 /// The message of a peer is malformed or exceeds a limit. Close the stream.
@@ -161,6 +209,8 @@ pub(super) const CONTENTS_MAX: usize = 256;
 pub(super) const REFERENCES_MAX: usize = 32;
 /// Maximum number of keys in one request.
 pub(crate) const DESCRIBED_MAX: usize = 64;
+/// Maximum number of records in a question to an account, and of files in its answer.
+pub(crate) const NAMED_MAX: usize = 20;
 /// Maximum number of preferred members in one request.
 pub(super) const PREFERRED_MAX: usize = 16;
 /// Maximum number of ranges of one content in an answer. Groups of further ranges count as missing.
@@ -216,6 +266,8 @@ impl ContentRequest {
             }
             Self::Refer(file, _) | Self::File(file) => file.check().is_ok(),
             Self::Copies(roots) => roots.len() <= REFERENCES_MAX,
+            Self::Records(roots) => roots.len() <= CONTENTS_MAX,
+            Self::Account(query) => query.named.len() <= NAMED_MAX,
             Self::Upload(offer) => offer.file.check().is_ok(),
             Self::Append(bytes) => bytes.len() <= APPENDED_BYTES_MAX,
             Self::Usage | Self::Finish(_) | Self::Received(_) => true,

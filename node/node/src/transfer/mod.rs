@@ -19,7 +19,7 @@
 #![allow(missing_docs, clippy::missing_errors_doc, reason = "internal")]
 
 mod admission;
-mod asking;
+pub(crate) mod asking;
 mod earlier;
 mod errand;
 mod fetch;
@@ -32,15 +32,18 @@ pub(crate) mod message;
 pub(crate) mod offers;
 mod owed;
 mod reader;
+pub(crate) mod record;
 mod relay;
-pub(crate) mod safety;
 mod serve;
 mod sources;
 pub(crate) mod traffic;
 mod window;
 
+pub(crate) use self::errand::AccountErrand;
+
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -49,14 +52,14 @@ pub use admission::SpaceGrant;
 pub use admission::{Admission, Newcomer};
 pub(crate) use admission::{SpaceOutlook, SpaceWish};
 use errand::ERRANDS_MAX;
-pub(crate) use errand::{ContentClaim, HolderErrand};
+pub(crate) use errand::{ContentClaim, HolderErrand, LeftContents, ReviewCause};
 use fetch::{Fetch, FetchHandle};
 use figures::ContentFigures;
 pub(crate) use figures::{ContentTotals, DeletedContent};
 use futures::future::join_all;
 use links::HolderLink;
 use loans::ContentLoans;
-use members::{ContentTier, KnownMembers};
+use members::KnownMembers;
 use meshwork_base::internals::tasks::{JoinSet, current_node_span, spawn};
 use meshwork_base::locked::Locked;
 use meshwork_base::platform::blocking;
@@ -115,6 +118,10 @@ struct ContentsState {
     errands: mpsc::Sender<HolderErrand>,
     /// The errands, until the part of the node that runs them has started.
     new_errands: Locked<Option<mpsc::Receiver<HolderErrand>>>,
+    /// The contents to look after.
+    reviews: Locked<BTreeMap<ContentId, ReviewCause>>,
+    reviews_added: Notify,
+    holder_changes: AtomicU64,
     /// Cancels the handover of a node that is about to leave the mesh.
     leaving: Locked<Option<CancellationToken>>,
     figures: Arc<ContentFigures>,
@@ -127,13 +134,13 @@ struct ContentsState {
     missed: broadcast::Sender<(Key, ContentId)>,
     /// Notified when the node has received news about a member.
     members_changed: Notify,
-    own_duties: Locked<Option<(MemberRole, MemberTier)>>,
+    own_duties: Locked<Option<(MemberRole, MemberTier, Option<String>)>>,
     /// The same news for any number of synced folders.
     member_news: watch::Sender<()>,
     stop: CancellationToken,
 }
 
-/// The places of a content.
+/// The parts of a content that can be fetched at present. They say nothing about its safety.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ContentPlaces {
     /// The number of bytes on this node.
@@ -144,18 +151,8 @@ pub struct ContentPlaces {
     pub holders: Vec<NodeId>,
     /// The largest number of bytes that a connected member has.
     pub other_bytes: u64,
-    /// Whether one of these members, or this node, is a safe place with the whole content.
-    pub is_safe: bool,
-    /// The largest number of bytes in a safe place.
+    /// The largest number of bytes on another member that takes deliveries.
     pub safe_bytes: u64,
-}
-
-impl ContentPlaces {
-    /// Notes that a safe place has this number of bytes of a content.
-    fn note_safe(&mut self, bytes: u64, id: &ContentId) {
-        self.safe_bytes = self.safe_bytes.max(bytes);
-        self.is_safe |= bytes == id.bytes;
-    }
 }
 
 /// Maximum number of contents that are fetched at the same time.
@@ -209,6 +206,9 @@ impl Contents {
             relayed: Locked::default(),
             errands,
             new_errands: Locked::new(Some(new_errands)),
+            reviews: Locked::default(),
+            reviews_added: Notify::new(),
+            holder_changes: AtomicU64::default(),
             leaving: Locked::default(),
             figures,
             traffic,
@@ -337,10 +337,17 @@ impl Contents {
     }
 
     /// Whether this node has a whole content. This cancels a removal that is under way.
-    pub(crate) async fn keeps_here(&self, id: ContentId) -> bool {
+    pub async fn keeps_here(&self, id: ContentId) -> bool {
         let store = Arc::clone(&self.0.store);
         let found = blocking(move || store.find(store.pin(id).id())).await;
         matches!(found, Ok(Ok(Some(it))) if it.has_all())
+    }
+
+    /// Reads a stored content, and returns whether it is whole. Damaged parts count as missing from then
+    /// on. This blocks.
+    pub fn verify(&self, id: ContentId) -> bool {
+        let found = self.0.store.find(id).ok().flatten();
+        found.is_some_and(|it| it.verify(0..id.shape().groups()).is_ok())
     }
 
     /// Returns a reader of a content, wherever it is.
@@ -380,9 +387,6 @@ impl Contents {
                 place
                     .holders
                     .extend(me.filter(|_| place.here_bytes == id.bytes));
-                if me.is_some_and(|it| self.is_safe_on(it)) {
-                    place.note_safe(place.here_bytes, id);
-                }
             }
 
             let mut peers = Vec::from_iter(self.0.net.connected());
@@ -390,7 +394,8 @@ impl Contents {
             peers.truncate(ASKED_AT_ONCE);
             let asked = peers.iter().map(|peer| self.held_by(*peer, contents));
             for (peer, answer) in peers.iter().zip(join_all(asked).await) {
-                let (is_safe, answer) = (self.is_safe_on(*peer), answer.unwrap_or_default());
+                let is_safe = self.is_safe_on(*peer) || self.servers().is_empty();
+                let answer = answer.unwrap_or_default();
                 for ((place, id), held) in found.iter_mut().zip(contents).zip(answer) {
                     let all = 0..id.shape().groups();
                     if held.covers(&all) {
@@ -400,21 +405,13 @@ impl Contents {
                     let bytes = id.bytes.min(held.count() * GROUP_BYTES);
                     place.other_bytes = place.other_bytes.max(bytes);
                     if is_safe {
-                        place.note_safe(bytes, id);
+                        place.safe_bytes = place.safe_bytes.max(bytes);
                     }
                 }
             }
             places.append(&mut found);
         }
         places
-    }
-
-    /// Returns the hottest tier that has a content, or `None` in a mesh without cold storage. A content
-    /// without a reachable holder is presumed to be cold.
-    pub fn tier_at(&self, places: &ContentPlaces) -> Option<ContentTier> {
-        let has_cold = !self.0.members.lock().cold.is_empty();
-        let tiers = places.holders.iter().filter_map(|it| self.tier_of(*it));
-        tiers.min().or(has_cold.then_some(ContentTier::Cold))
     }
 
     /// Asks a member for the groups that it has of some contents.

@@ -19,6 +19,7 @@ use meshwork_sync::Key;
 use tokio::sync::{Semaphore, broadcast, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
+use super::AccountErrand;
 use super::errand::{ContentClaim, HolderErrand, run_errand};
 use super::figures::ContentFigures;
 use super::loans::ContentLoans;
@@ -173,6 +174,20 @@ impl ContentServer {
             ContentRequest::Copies(roots) => {
                 let errand = |answer| HolderErrand::Copies { roots, answer };
                 self.pass_on(errand, ContentAnswer::Copies, sender).await
+            }
+            ContentRequest::Records(roots) => {
+                let errand = |answer| HolderErrand::Records(roots, answer);
+                self.pass_on(errand, ContentAnswer::Records, sender).await
+            }
+            ContentRequest::Account(query) => {
+                let errand = |answer| {
+                    HolderErrand::Account(AccountErrand {
+                        from,
+                        query,
+                        answer,
+                    })
+                };
+                self.pass_on(errand, ContentAnswer::Account, sender).await
             }
             ContentRequest::Usage => {
                 let usage = ContentAnswer::Usage(self.served.figures.usage());

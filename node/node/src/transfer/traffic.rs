@@ -60,6 +60,11 @@ impl ContentTraffic {
         !self.is_leaving.load(Relaxed) && self.withheld.lock().contains(&id.to_string())
     }
 
+    /// The number of contents that a paused folder has not delivered.
+    pub(crate) fn withheld_count(&self) -> usize {
+        self.withheld.lock().len()
+    }
+
     pub(super) fn is_unlimited(&self) -> bool {
         !self.is_metered()
             && self

@@ -106,7 +106,7 @@ pub(crate) fn fit(config: &mut Config, folder: &Path) {
 impl Mesh {
     /// Returns the superseded values of a key, the latest first.
     ///
-    /// Replicas keep them for a week, unless the namespace has another setting. Pass
+    /// Replicas keep them for 30 days, unless the namespace has another setting. Pass
     /// [`HistoryPage::before_ms`] of one page as `before_ms` to get the next. Replicas that did not
     /// answer within `timeout` are listed in [`HistoryPage::silent`], and may have further values.
     ///

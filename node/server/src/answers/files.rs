@@ -1,6 +1,7 @@
 //! Files.
 
 use meshwork_node::ContentTier;
+use meshwork_node::internals::holders::CopyState;
 use serde::{Deserialize, Serialize};
 
 use super::bytes::Bytes;
@@ -101,6 +102,30 @@ pub struct FileTier {
     pub tier: ContentTier,
     /// The copies on this node and on connected members.
     pub copies: Vec<ContentCopy>,
+}
+
+/// The verdict on the copies of a file, by their records and the answers of their holders.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct FileCopies {
+    /// Whether the copies suffice.
+    pub state: CopyState,
+    /// The members with a copy, also those that are offline.
+    pub holders: Vec<FileHolder>,
+}
+
+/// A member with a copy of a file.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct FileHolder {
+    /// The id of the member.
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// Whether the copy is a file in a synced folder. Otherwise it is in the data folder.
+    pub in_folder: bool,
 }
 
 /// The members from which this node can fetch the content of a file.

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use meshwork_node::Diagnosis;
+use meshwork_node::internals::holders::FileLoss;
 use meshwork_protocol::MemberStatus;
 use meshwork_protocol::internals::{ZoneLoss, ZoneRisk};
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,9 @@ pub struct MemberRemoved {
     /// Whether the member was the only server, so that writes may be lost in any partition.
     #[serde(default)]
     pub was_sole_server: bool,
+    /// The files of which it had the last known copy. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_files: Option<FileLoss>,
 }
 
 /// The members of removed zones, and the cost of their loss.
@@ -50,6 +54,9 @@ pub struct ZonesRemoved {
     pub members: Vec<MemberStatus>,
     /// The cost.
     pub loss: ZoneLoss,
+    /// The files of which they had the last known copies. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_files: Option<FileLoss>,
 }
 
 /// The ways in which a node reaches the other members, and the risks of the zones.

@@ -14,7 +14,7 @@ pub struct NamespaceAnswer {
     /// The lifetime of a key after its last write; null: keys do not expire.
     pub expires_ms: Option<u64>,
     /// How long deleted and overwritten values can be restored; 0: not at all. Absent for the
-    /// default of a week.
+    /// default of 30 days.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history_ms: Option<u64>,
     /// The number of members that store the content of each file of more than 64 KiB. Absent for

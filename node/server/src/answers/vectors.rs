@@ -24,6 +24,9 @@ pub struct KeyCopies {
     /// The places of the content, if the key is a file of more than 64 KiB in a mesh with cold storage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content: Option<FileTier>,
+    /// The copies of the content, if the key is a file of more than 64 KiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file_copies: Option<super::files::FileCopies>,
     /// The sources of the content, if the key is a file of more than 64 KiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub providers: Option<FileProviders>,

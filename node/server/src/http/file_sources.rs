@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use meshwork_membership::NodeId;
 use meshwork_node::internals::files::FileEntry;
-use meshwork_node::internals::holders::file_providers;
+use meshwork_node::internals::holders::{
+    ContentCopies, CopyEvidence, CopyKind, file_providers, find_copies,
+};
 use meshwork_node::internals::mesh::file_contents;
 use meshwork_node::internals::transfer::{ContentPlaces, Contents};
 use meshwork_node::{Mesh, Options};
@@ -13,23 +15,26 @@ use meshwork_protocol::internals::ProviderReport;
 use meshwork_sync::Key;
 
 use super::receipts::replica;
-use crate::answers::files::{ContentCopy, FileProvider, FileProviders, FileTier};
+use crate::answers::files::{
+    ContentCopy, FileCopies, FileHolder, FileProvider, FileProviders, FileTier,
+};
 use crate::answers::members::ReplicaState;
 
-/// Returns the tier and the providers of a long file, or `None` for any other key.
+/// Returns the tier, the copies and the providers of a long file, or `None` for any other key.
 pub(super) async fn file_sources(
     mesh: &Mesh,
     key: Key,
     timeout: Duration,
-) -> Option<(Option<FileTier>, FileProviders)> {
+) -> Option<(Option<FileTier>, FileCopies, FileProviders)> {
     let contents = file_contents(mesh)?;
     let entry = FileEntry::new(mesh.clone(), key.clone(), Options::default());
     let file = entry.read().await.ok()??.into_latest();
     let id = file.reference().map(|_| file.content_id())?;
 
     let ids = [id];
-    let (mut places, report) = tokio::join!(
+    let (mut places, mut found, report) = tokio::join!(
         contents.places(&ids),
+        find_copies(mesh, &ids, CopyEvidence::Answer),
         file_providers(mesh, key, id, timeout)
     );
     let mut places = places.pop()?;
@@ -40,7 +45,24 @@ pub(super) async fn file_sources(
     // The lookup may have added providers to a partial member list.
     let status = mesh.status().await?;
     let tier = file_tier(contents, &places, &status);
-    Some((tier, providers(&places.holders, &report?, &status)))
+    let copies = file_copies(&found.pop()?.copies, &status);
+    Some((tier, copies, providers(&places.holders, &report?, &status)))
+}
+
+fn file_copies(copies: &ContentCopies, status: &Status) -> FileCopies {
+    let holders = copies.holders.iter().map(|(holder, kind)| {
+        let ReplicaState { id, name, .. } = replica(*holder, status);
+        let in_folder = *kind == CopyKind::Folder;
+        FileHolder {
+            id,
+            name,
+            in_folder,
+        }
+    });
+    FileCopies {
+        state: copies.state,
+        holders: holders.collect(),
+    }
 }
 
 /// Returns the tier of a content, in a mesh with cold storage.

@@ -36,6 +36,12 @@ pub(super) struct FolderBody {
     /// The length of all files with content above which those that were not used for longest become
     /// placeholders.
     quota_bytes: Option<u64>,
+    /// Leave all other subfolders out on this machine. Each is a path in the folder, such as `2026/raw`.
+    #[serde(default)]
+    only: Vec<String>,
+    /// Leave these subfolders out on this machine. Their files leave its disk, and stay in the mesh.
+    #[serde(default)]
+    without: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -107,6 +113,8 @@ pub(super) async fn sync(door: Door, Parsed(body): Parsed<FolderBody>) -> JsonRe
         target: body.target,
         on_demand: body.on_demand,
         quota_bytes: body.quota_bytes,
+        only: body.only,
+        without: body.without,
     };
     let synced = folders_of(&door)?.sync(&door.mesh, new).await?;
     Ok(Json(synced))
@@ -251,7 +259,9 @@ impl From<FolderFailure> for DoorFailure {
             FolderFailure::Target(error) => error.into(),
             FolderFailure::Namespace(error) => error.into(),
             FolderFailure::Stopped => Self::stopped(),
-            FolderFailure::NotAPath(_) => Self::bad("bad_folder", error),
+            FolderFailure::NotAPath(_) | FolderFailure::NoSubfolder(_) => {
+                Self::bad("bad_folder", error)
+            }
             FolderFailure::OtherFolder(_) => Self::bad("bad_body", error),
             FolderFailure::Missing(_) | FolderFailure::Unknown(_) => {
                 Self::missing("no_such_folder", error)

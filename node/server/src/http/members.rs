@@ -9,7 +9,8 @@ use meshwork_node::MemberTier;
 use meshwork_node::internals::admin::is_cold;
 use meshwork_node::internals::admin::{self, plan_failover, zone_backlogs, zone_risks};
 use meshwork_node::internals::backup::{archive_statuses, loss_answers};
-use meshwork_node::internals::mesh::grants_of_member;
+use meshwork_node::internals::holders::{FileLoss, loss_without};
+use meshwork_node::internals::mesh::{grants_of_member, remove_dead_member};
 use meshwork_node::{RemoveError, RequestError};
 use meshwork_protocol::internals::RemoveZones;
 use meshwork_protocol::{MemberShare, MemberStatus};
@@ -82,6 +83,12 @@ pub(super) struct MemberRemoval {
     /// seconds.
     #[serde(default)]
     at_once: bool,
+    /// Removes the member even if no other one is known to have some files.
+    #[serde(default)]
+    accept_loss: bool,
+    /// Only reports the losses.
+    #[serde(default)]
+    dry_run: bool,
     /// How long to wait for the member to leave, with `force`.
     #[cfg_attr(test, schemars(range(max = PATIENCE_S_MAX)))]
     #[serde(default = "patience_s")]
@@ -104,6 +111,7 @@ pub(super) async fn remove(
     let found = status.find(&wanted.member);
     // The issuer of a new node may be lost before it appears in the list.
     if let (Err(_), Ok(id)) = (&found, wanted.member.parse())
+        && !wanted.dry_run
         && door.mesh.shut_out_member(id).await.is_ok()
     {
         return Ok(Json(MemberRemoved {
@@ -111,13 +119,28 @@ pub(super) async fn remove(
             name: "the issuer".into(),
             lost_partitions: 0,
             was_sole_server: false,
+            lost_files: None,
         }));
     }
     let member = found?;
     let id = id_of(member)?;
     let shares = door.mesh.availability().await.unwrap_or_default().members;
     let mut lost = shares.get(&member.id).copied().unwrap_or_default();
-    if wanted.force {
+
+    // The refusal of this node itself, or of a running member, names a more useful cause.
+    let may_go = !member.me && (wanted.force || wanted.at_once || member.state != "alive");
+    let is_present = !matches!(member.state, "left" | "removed");
+    let lost_files = if may_go && is_present {
+        loss_without(&door.mesh, [id].into()).await
+    } else {
+        None
+    };
+
+    if wanted.dry_run {
+        // Nothing changes.
+    } else if let Some(loss) = lost_files.as_ref().filter(|_| !wanted.accept_loss) {
+        return Err(refuse_loss(loss));
+    } else if wanted.force {
         let patience = Duration::from_secs(wanted.patience_s);
         match door.mesh.dismiss_member(id, patience).await {
             Err(RequestError::Refused(RemoveError::Stays)) => door.mesh.shut_out_member(id).await?,
@@ -128,14 +151,22 @@ pub(super) async fn remove(
     } else if wanted.at_once {
         door.mesh.shut_out_member(id).await?;
     } else {
-        door.mesh.remove_member(id).await?;
+        remove_dead_member(&door.mesh, id).await?;
     }
     Ok(Json(MemberRemoved {
         id: member.id.clone(),
         name: member.name.clone(),
         lost_partitions: lost.last_copies,
         was_sole_server: lost.was_sole_server,
+        lost_files,
     }))
+}
+
+fn refuse_loss(loss: &FileLoss) -> DoorFailure {
+    let message = format!(
+        "{loss}. To save them, start the machine and run `meshwork leave` there. `meshwork members remove`, or `accept_loss`, accepts the loss"
+    );
+    DoorFailure::conflict("last_copies", message)
 }
 
 /// Zones to remove.
@@ -148,6 +179,9 @@ pub(super) struct ZoneRemoval {
     /// Whether only to report the members and the cost.
     #[serde(default)]
     dry_run: bool,
+    /// Removes the members even if no other one is known to have some files.
+    #[serde(default)]
+    accept_loss: bool,
 }
 
 pub(super) async fn remove_zones(
@@ -156,13 +190,29 @@ pub(super) async fn remove_zones(
 ) -> JsonResult<ZonesRemoved> {
     let mut members = door.status().await?.members;
     let planned = plan_failover(&door.mesh, wanted.zones.clone()).await;
-    let (ids, loss) = planned.ok_or_else(DoorFailure::stopped)??;
+    let (ids, mut loss) = planned.ok_or_else(DoorFailure::stopped)??;
     members.retain(|it| it.id.parse().is_ok_and(|id| ids.contains(&id)));
+
+    let mut lost_files = None;
+    if !ids.is_empty() {
+        lost_files = loss_without(&door.mesh, ids.into_iter().collect()).await;
+        loss.loses_files = lost_files
+            .as_ref()
+            .is_some_and(|it| loss.loses_files || it.files > 0);
+    }
+
     if !wanted.dry_run {
+        if let Some(lost) = lost_files.as_ref().filter(|_| !wanted.accept_loss) {
+            return Err(refuse_loss(lost));
+        }
         let removed = meshwork_node::internals::admin::remove_zones(&door.mesh, wanted.zones).await;
         removed.ok_or_else(DoorFailure::stopped)??;
     }
-    Ok(Json(ZonesRemoved { members, loss }))
+    Ok(Json(ZonesRemoved {
+        members,
+        loss,
+        lost_files,
+    }))
 }
 
 impl From<RemoveZones> for DoorFailure {

@@ -108,6 +108,13 @@ pub(super) fn losses(answers: &[crate::answers::node::LossAnswer]) -> String {
         /// Machines that can be lost for good without a loss of data. For `backup`, 0 means that the mesh cannot be restored.
         gauge meshwork_survivable_losses by part: answers.iter().map(|it| (it.part.as_str(), it.survives));
     }
+    if let Some(totals) = answers.iter().find_map(|it| it.contents) {
+        metrics! { page
+            /// Contents of the current files in the whole mesh, by the state of their copies.
+            gauge meshwork_mesh_contents by state:
+                [("safe", totals.safe), ("short", totals.short), ("lost", totals.lost), ("unknown", totals.unknown)];
+        }
+    }
     page.text
 }
 
@@ -634,7 +641,10 @@ mod tests {
             0,
         ) + &archives(&[])
             + &hanging(&[])
-            + &losses(&[Default::default()])
+            + &losses(&[crate::answers::node::LossAnswer {
+                contents: Some(Default::default()),
+                ..Default::default()
+            }])
             + &room(&RoomUsage::default())
             + &mesh_links(&[])
             + &zones(&[(String::new(), ZoneBacklog::default())].into());

@@ -28,7 +28,7 @@ pub(super) struct NamespaceSettings {
     #[cfg_attr(test, schemars(range(min = 3, max = 16)))]
     #[serde(default, deserialize_with = "said")]
     copies: Option<Option<u8>>,
-    /// How long deleted and overwritten values can be restored; 0: not at all; null: a week.
+    /// How long deleted and overwritten values can be restored; 0: not at all; null: 30 days.
     #[serde(default, deserialize_with = "said")]
     history_ms: Option<Option<u64>>,
     /// The number of members that store the content of each file of more than 64 KiB; null: two.

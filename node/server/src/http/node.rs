@@ -14,8 +14,8 @@ use meshwork_node::internals::admin::{
 };
 use meshwork_node::internals::backup::{archive_statuses, loss_answers};
 use meshwork_node::internals::fleet::bind_ticket;
-use meshwork_node::internals::mesh::unsafe_contents;
-use meshwork_node::{Options, RequestError, RoomReport, TicketTerms};
+use meshwork_node::internals::mesh::{LastCopies, unsafe_contents};
+use meshwork_node::{Options, RequestError, TicketTerms};
 use meshwork_protocol::Status;
 use meshwork_sync::{Key, Level, ReadError};
 use serde::Deserialize;
@@ -144,17 +144,7 @@ pub(super) async fn status(
     let me = status.members.iter().find(|member| member.me);
     let neighbours = mesh.neighbours().await.unwrap_or_default();
     let availability = mesh.availability().await.unwrap_or_default();
-    let mut losses = loss_answers(mesh, &status, &availability).await;
-    let has_cold = |room: &&RoomReport| room.members.iter().any(|it| it.cold);
-    if room
-        .as_ref()
-        .filter(has_cold)
-        .is_some_and(|it| it.short_files > 0)
-    {
-        for answer in &mut losses {
-            answer.note_missing_copies("they have fewer copies than required");
-        }
-    }
+    let losses = loss_answers(mesh, &status, &availability).await;
 
     Ok(Json(NodeReport {
         losses,
@@ -366,11 +356,16 @@ pub(super) struct LeaveQuery {
     /// How long to wait for other replicas to take the data over.
     #[cfg_attr(test, schemars(range(max = PATIENCE_S_MAX)))]
     patience_s: u64,
+    /// Leaves even if no other member has taken some files. A patience of 0 has the same effect.
+    accept_loss: bool,
 }
 
 impl Default for LeaveQuery {
     fn default() -> Self {
-        Self { patience_s: 30 }
+        Self {
+            patience_s: 30,
+            accept_loss: false,
+        }
     }
 }
 
@@ -380,7 +375,12 @@ pub(super) async fn leave(door: Door, Parsed(wanted): Parsed<LeaveQuery>) -> Jso
         return Err(DoorFailure::bad("bad_duration", message));
     }
     let patience = Duration::from_secs(wanted.patience_s);
-    let departure = door.leave(patience).await?;
+    let last_copies = if wanted.accept_loss {
+        LastCopies::AreLost
+    } else {
+        LastCopies::Stay
+    };
+    let departure = door.leave(patience, last_copies).await?;
     Ok(Json(NodeLeft {
         handed_over: departure.handed_over,
         files_left: departure.files_left,

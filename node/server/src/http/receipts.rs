@@ -181,14 +181,19 @@ pub(super) async fn locate(
         copies: gathered.and_then(|of| of.copies),
     };
     let sources = file_sources(&door.mesh, key, timeout).await;
-    let (content, providers) = sources.unzip();
     let mut copies = KeyCopies {
         places,
         versions,
         writers: BTreeMap::new(),
-        content: content.flatten(),
-        providers,
+        content: None,
+        file_copies: None,
+        providers: None,
     };
+    if let Some((content, file_copies, providers)) = sources {
+        copies.content = content;
+        copies.file_copies = Some(file_copies);
+        copies.providers = Some(providers);
+    }
     copies.writers = writer_names(&copies, &status, &access, &door.mesh).await;
     Ok(Json(copies))
 }

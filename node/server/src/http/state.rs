@@ -12,7 +12,9 @@ use axum::http::request::Parts;
 use meshwork_base::wall_clock;
 use meshwork_node::Mesh;
 use meshwork_node::internals::driver::Limits;
-use meshwork_node::internals::mesh::{Departure, client_limits, depart, user_of};
+use meshwork_node::internals::mesh::{
+    Departure, LastCopies, StaysMember, client_limits, depart, user_of,
+};
 use meshwork_node::internals::sagas::CallRunner;
 use meshwork_node::internals::settings::SagaSettings;
 use meshwork_node::strong::Ids;
@@ -172,7 +174,11 @@ impl Door {
     }
 
     /// Leaves the mesh, at most once. This continues if the client disconnects.
-    pub(super) async fn leave(&self, patience: Duration) -> Result<Departure, DoorFailure> {
+    pub(super) async fn leave(
+        &self,
+        patience: Duration,
+        last_copies: LastCopies,
+    ) -> Result<Departure, DoorFailure> {
         if self.leaving.swap(true, Ordering::AcqRel) {
             let message = "the node is already leaving the mesh";
             return Err(DoorFailure::conflict("leaving", message));
@@ -180,7 +186,7 @@ impl Door {
         let (answer, answered) = oneshot::channel();
         let mesh = self.mesh.clone();
         let begun = self.tasks.try_begin(async move {
-            let departure = depart(&mesh, patience).await;
+            let departure = depart(&mesh, patience, last_copies).await;
             if answer.send(departure).is_err() {
                 tracing::debug!("the client disconnected before this node had left the mesh");
             }
@@ -189,10 +195,16 @@ impl Door {
             self.leaving.store(false, Ordering::Release);
             return Err(DoorFailure::stopping());
         }
-        if let Some(departure) = answered.await.ok().flatten() {
-            return Ok(departure);
-        }
+        let stays = match answered.await.unwrap_or(Err(StaysMember::Cancelled)) {
+            Ok(departure) => return Ok(departure),
+            Err(stays) => stays,
+        };
+
         self.leaving.store(false, Ordering::Release);
+        if let StaysMember::HasLastCopies(loss) = stays {
+            let message = format!("the node stays in the mesh, because {loss}");
+            return Err(DoorFailure::conflict("last_copies", message));
+        }
         match self.mesh.status().await {
             Some(_) => {
                 let message = "leaving was cancelled: the node stays in the mesh";

@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 
 use meshwork_crdt::Merges;
 use meshwork_node::internals::files::{FileEntry, FileRule};
-use meshwork_node::internals::holders::{HeldPart, HolderMap, HolderPlan, HolderSeat, SpaceLimits};
+use meshwork_node::internals::holders::{
+    HolderMap, HolderPlan, HolderSeat, OwnCopies, SpaceLimits,
+};
 use meshwork_node::internals::transfer::{KeepAnswer, KeepWish};
 use meshwork_node::setup::{self, SetupOptions};
 use meshwork_node::{ByteSize, FileError, NetworkCost, Options, Settings};
@@ -202,6 +204,8 @@ async fn a_purge_deletes_the_contents_that_no_other_version_needs_on_all_holders
     let two = node(Some(&one), offer).await;
     for (file, byte) in [("/v1/files/films/b", 1), (FILE, 1), (FILE, 2), (FILE, 3)] {
         one.put(file, vec![byte; BYTES]).await;
+        // Only a current version gets a second copy.
+        one.mesh.synced(Duration::from_secs(60)).await.unwrap();
     }
     one.delete("/v1/files/films/b").await;
     one.mesh.synced(Duration::from_secs(60)).await.unwrap();
@@ -436,6 +440,6 @@ fn an_earlier_version_needs_room_like_any_content() {
         disk_bytes: u64::MAX,
     });
     assert!(plan.reserve(earlier));
-    let answer = plan.answer(member, (other, HeldPart::Less), KeepWish::Take);
+    let answer = plan.answer(member, (other, OwnCopies::default()), KeepWish::Take);
     assert_eq!(answer, KeepAnswer::Lacks);
 }

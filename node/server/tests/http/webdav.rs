@@ -259,7 +259,7 @@ async fn renamed_and_copied_files_share_their_content() {
     assert!(dav.ask("GET films/b/2", &[], "").await.body == film);
     let mut contents = 0;
     for folder in std::fs::read_dir(home.folder.path().join("content")).unwrap() {
-        contents += std::fs::read_dir(folder.unwrap().path()).unwrap().count();
+        contents += std::fs::read_dir(folder.unwrap().path()).map_or(0, Iterator::count);
     }
     assert_eq!(contents, 1);
 

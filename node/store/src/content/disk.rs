@@ -112,6 +112,7 @@ impl ContentDisk for MachineDisk {
     }
 
     fn write(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+        create_folder_of(path)?;
         write_atomically(path, bytes)
     }
 

@@ -33,9 +33,16 @@ impl DiskEntry {
     }
 
     fn of(found: &Stat) -> Self {
-        let mode = Mode::from_raw_mode(found.st_mode);
+        // The mode of a link means nothing, and differs between systems.
+        let kind = FileType::from_raw_mode(found.st_mode);
+        let mode = if kind == FileType::Symlink {
+            READABLE
+        } else {
+            Mode::from_raw_mode(found.st_mode)
+        };
+
         Self {
-            kind: match FileType::from_raw_mode(found.st_mode) {
+            kind: match kind {
                 FileType::RegularFile => EntryType::File,
                 FileType::Directory => EntryType::Directory,
                 FileType::Symlink => EntryType::Symlink,
@@ -102,6 +109,37 @@ impl OpenDirectory {
 
     pub(crate) fn create_directory(&self, name: &[u8]) -> io::Result<()> {
         Ok(rustix::fs::mkdirat(&self.0, name, Mode::RWXU | SHARED)?)
+    }
+
+    pub(crate) fn read_link(&self, name: &[u8]) -> io::Result<Vec<u8>> {
+        Ok(rustix::fs::readlinkat(&self.0, name, Vec::new())?.into_bytes())
+    }
+
+    /// Returns `false` if the file system has no links.
+    pub(crate) fn create_link(
+        &self,
+        name: &[u8],
+        target: &[u8],
+        modified_ms: i64,
+    ) -> io::Result<bool> {
+        match rustix::fs::symlinkat(target, &self.0, name) {
+            Err(error) if error == Errno::PERM || lacks_support(error) => return Ok(false),
+            created => created?,
+        }
+
+        let time = Timespec {
+            tv_sec: modified_ms.div_euclid(1_000),
+            tv_nsec: (modified_ms.rem_euclid(1_000) * 1_000_000) as _,
+        };
+        let times = Timestamps {
+            last_access: time,
+            last_modification: time,
+        };
+        if let Err(error) = rustix::fs::utimensat(&self.0, name, &times, AtFlags::SYMLINK_NOFOLLOW)
+        {
+            tracing::debug!(%error, "a link has the time of its arrival");
+        }
+        Ok(true)
     }
 
     pub(crate) fn rename_new(&self, from: &[u8], target: &Self, to: &[u8]) -> io::Result<()> {

@@ -183,6 +183,21 @@ impl OpenDirectory {
         restrict(&path, if found.is_dir() { "OICI" } else { "" })
     }
 
+    #[expect(clippy::unused_self, reason = "other systems have links")]
+    pub(crate) fn read_link(&self, _: &[u8]) -> io::Result<Vec<u8>> {
+        Err(ErrorKind::Unsupported.into())
+    }
+
+    /// A link needs a privilege here, and the kind of its target.
+    #[expect(
+        clippy::unused_self,
+        clippy::unnecessary_wraps,
+        reason = "other systems have links"
+    )]
+    pub(crate) const fn create_link(&self, _: &[u8], _: &[u8], _: i64) -> io::Result<bool> {
+        Ok(false)
+    }
+
     pub(crate) fn remove_file(&self, name: &[u8]) -> io::Result<()> {
         let path = self.removable(name)?;
         retry_held(|| fs::remove_file(&path))

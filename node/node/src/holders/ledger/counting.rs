@@ -2,6 +2,9 @@
 //!
 //! A note on the disk lists the contents of both kinds. A content that it lacks counts as kept, because
 //! the last run may have promised it. If that exceeds the room, such contents become cached ones first.
+//!
+//! The note also has the id of the store. A store that has lost a kept content gets a new one, because
+//! the node cannot name the locations that have become wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -17,6 +20,23 @@ use crate::holders::uses::{ShortHash, UseRank, short_hash};
 /// The cached contents with their ranks, and the kept ones, as a node stores them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct CacheNote {
+    listing: NotedListing,
+    store: Option<StoreIdentity>,
+}
+
+/// The id under which a node records its copies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoreIdentity {
+    pub(crate) id: u64,
+    /// The replica id of the node's writes. It changes when the node has returned from a snapshot.
+    pub(crate) writer: [u8; 8],
+    /// Whether a sweep has recorded all copies under this id.
+    pub(crate) is_recorded: bool,
+}
+
+/// The whole note in its first format.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct NotedListing {
     now: UseRank,
     contents: Vec<NotedContent>,
     kept: BTreeSet<ShortHash>,
@@ -40,9 +60,11 @@ pub(super) struct CountState {
     /// The contents that have come or gone during the present count. Its listings may be older.
     changed: Option<BTreeSet<ShortHash>>,
     pub(super) is_note_outdated: bool,
+    store: Option<StoreIdentity>,
 }
 
-const NOTE_VERSION: u8 = 1;
+const FIRST_NOTE_VERSION: u8 = 1;
+const NOTE_VERSION: u8 = 2;
 
 impl CacheNote {
     pub fn encode(&self) -> Vec<u8> {
@@ -53,6 +75,10 @@ impl CacheNote {
     pub fn decode(bytes: &[u8]) -> Self {
         match bytes {
             [NOTE_VERSION, body @ ..] => postcard::from_bytes(body).unwrap_or_default(),
+            [FIRST_NOTE_VERSION, body @ ..] => Self {
+                listing: postcard::from_bytes(body).unwrap_or_default(),
+                store: None,
+            },
             _ => Self::default(),
         }
     }
@@ -74,9 +100,21 @@ impl CountState {
 impl RoomLedger {
     /// Continues with the note of the last run. Call this before the first count.
     pub fn restore(&mut self, note: CacheNote) {
+        self.count.store = note.store;
+        let note = note.listing;
         self.uses.resume(note.now);
         self.count.noted = note.contents.into_iter().map(|it| (it.hash, it)).collect();
         self.count.noted_as_kept = note.kept;
+    }
+
+    /// Returns the identity of the store, or `None` if it needs a new one.
+    pub(in crate::holders) const fn store(&self) -> Option<StoreIdentity> {
+        self.count.store
+    }
+
+    pub(in crate::holders) const fn set_store(&mut self, store: StoreIdentity) {
+        self.count.store = Some(store);
+        self.count.is_note_outdated = true;
     }
 
     /// Returns the note to store, unless the last one is still right.
@@ -92,11 +130,13 @@ impl RoomLedger {
             rank: it.rank,
             is_mirrored: it.eviction == Eviction::Mirrored,
         });
-        Some(CacheNote {
+        let listing = NotedListing {
             now: self.uses.now(),
             contents: contents.collect(),
             kept: self.kept.keys().copied().collect(),
-        })
+        };
+        let store = self.count.store;
+        Some(CacheNote { listing, store })
     }
 
     /// Notes that the disk is about to be listed.
@@ -118,6 +158,7 @@ impl RoomLedger {
             let id = content.id;
             let hash = short_hash(id);
             if self.count.has_changed(hash) || self.is_taking(id) {
+                self.count.noted_as_kept.remove(&hash);
                 continue;
             }
 
@@ -170,14 +211,21 @@ impl RoomLedger {
         let first = ShortHash::from(*folders.start()) << 56;
         let last = ShortHash::from(*folders.end()) << 56 | ShortHash::MAX >> 8;
         let missing = self.kept.extract_if(first..=last, |it, _| is_missing(*it));
-        self.kept_bytes -= missing.map(|(_, it)| it.bytes).sum::<u64>();
+        let missing_bytes: u64 = missing.map(|(_, it)| it.bytes).sum();
+        if missing_bytes > 0 {
+            self.kept_bytes -= missing_bytes;
+            self.count.store = None;
+            self.tidy_past();
+        }
     }
 
     /// Notes that the whole disk was listed, this long after the previous count.
     pub fn end_count(&mut self, elapsed: Duration) {
         self.count.changed = None;
         self.count.noted.clear();
-        self.count.noted_as_kept.clear();
+        if !std::mem::take(&mut self.count.noted_as_kept).is_empty() {
+            self.count.store = None;
+        }
         self.count.has_counted = true;
 
         self.uses.advance(elapsed);

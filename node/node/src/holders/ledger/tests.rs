@@ -1,6 +1,7 @@
 use std::time::Duration;
 
 use meshwork_base::splitmix::mix;
+use meshwork_store::content::ListedContent;
 
 use super::*;
 
@@ -28,8 +29,8 @@ fn ledger(duty: HolderDuty, room_photos: u64, cache_photos: u64) -> RoomLedger {
 
 /// Deletes the chosen contents, as if other members had confirmed them.
 fn evict(ledger: &mut RoomLedger) {
-    while let Some(content) = ledger.poll_eviction() {
-        ledger.remove(content.id);
+    while let Some(id) = ledger.poll_eviction() {
+        ledger.remove(id);
     }
 }
 
@@ -110,8 +111,8 @@ fn a_cache_whose_contents_cannot_leave_admits_one_more_at_most() {
         if laptop.admit(PHOTO, Newcomer::Read) == Admission::Now {
             laptop.add_fetched(photo(number), PHOTO);
         }
-        while let Some(content) = laptop.poll_eviction() {
-            laptop.end_eviction(content.id, CareResult::Open);
+        while let Some(id) = laptop.poll_eviction() {
+            laptop.end_eviction(id, CareResult::Open);
         }
     }
     assert!((10 * PHOTO..=11 * PHOTO).contains(&laptop.cached_bytes()));
@@ -138,7 +139,7 @@ fn a_restart_keeps_the_kinds_and_the_order_of_the_contents() {
     after.restore(CacheNote::decode(&note));
     count(&mut after, 0..5);
     assert_eq!(after.kept_bytes(), 2 * PHOTO);
-    assert_eq!(after.poll_eviction().map(|it| it.id), Some(photo(3)));
+    assert_eq!(after.poll_eviction(), Some(photo(3)));
     assert_eq!(after.poll_eviction(), None);
 }
 
@@ -167,4 +168,46 @@ fn contents_that_arrived_after_the_last_note_displace_no_promised_one() {
     }
     assert!((0..4).all(|it| !after.is_cached(photo(it))));
     assert!(after.kept_bytes() <= 5 * PHOTO);
+}
+
+#[test]
+fn the_oldest_earlier_version_leaves_its_room_to_a_current_one() {
+    let mut ledger = ledger(HolderDuty::Holder, 3, 9);
+    for number in 0..3 {
+        ledger.add_written(photo(number));
+    }
+    assert_eq!(ledger.reserve(photo(3), Standing::Kept), Admission::Never);
+    assert!(ledger.take_lack_of_room());
+
+    ledger.note_age(photo(0), Some(20));
+    ledger.note_age(photo(1), Some(10));
+    assert!(!ledger.has_free_room(PHOTO));
+    assert_eq!(ledger.reserve(photo(3), Standing::Kept), Admission::Now);
+    assert_eq!(
+        [0, 1, 2].map(|it| ledger.is_cached(photo(it))),
+        [false, true, false]
+    );
+}
+
+#[test]
+fn a_store_that_has_lost_a_kept_content_needs_a_new_id() {
+    let store = StoreIdentity {
+        id: 7,
+        writer: [1; 8],
+        is_recorded: true,
+    };
+    let mut before = ledger(HolderDuty::Holder, 9, 9);
+    count(&mut before, 0..3);
+    before.set_store(store);
+    let note = before.take_note().unwrap().encode();
+
+    for (found, wanted) in [(0..3, Some(store)), (0..2, None)] {
+        let mut restarted = ledger(HolderDuty::Holder, 9, 9);
+        restarted.restore(CacheNote::decode(&note));
+        count(&mut restarted, found.clone());
+        assert_eq!(restarted.store(), wanted);
+
+        count(&mut before, found);
+        assert_eq!(before.store(), wanted);
+    }
 }

@@ -1,14 +1,16 @@
-//! One round of questions about a content, and the conclusions from the answers.
+//! One round of questions about a content, and the members that are asked for a copy next.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_membership::NodeId;
 use meshwork_store::content::ContentId;
 
-use super::{HolderAim, HolderOutput};
-use crate::holders::backlog::ZoneCopies;
-use crate::holders::map::HolderMap;
-use crate::transfer::safety::SafePlaces;
+use super::HolderOutput;
+use super::care::ContentCare;
+use crate::copies::map::HolderMap;
+use crate::copies::verdict::{LiveAnswers, copies};
+use crate::transfer::loans::FolderForm;
+use crate::transfer::record::{ContentRecord, CopyKind};
 use crate::transfer::{KeepAnswer, KeepWish};
 
 /// The answers of the members that may keep a content.
@@ -16,12 +18,19 @@ use crate::transfer::{KeepAnswer, KeepWish};
 pub(super) struct KeepInquiry {
     pub(super) number: u64,
     /// The number of members that should keep the content.
-    pub(super) copies: usize,
-    /// The reachable members that may keep the content, best first, without this node.
+    copies: usize,
+    is_current: bool,
+    /// Whether the synced folder of a member can take the place of a stored copy.
+    pub(super) counts_lenders: bool,
+    /// The reachable members that may have the content, without this node.
     pub(super) members: Vec<NodeId>,
+    /// Those of them that may be asked for a copy, best first.
+    candidates: Vec<NodeId>,
     /// Whether this node may keep it, too, and the members that rank before this node.
     pub(super) is_ranked: bool,
     better: Vec<NodeId>,
+    /// Whether this node is a server or cold, so that no laptop takes its place.
+    is_safe_place: bool,
     /// The servers and cold members that should keep it. No other member can do so in their place.
     servers: Vec<NodeId>,
     /// The server that caches it while it is in use, unless that is this node.
@@ -31,21 +40,22 @@ pub(super) struct KeepInquiry {
     zones: Vec<(String, Vec<NodeId>)>,
     /// The other members in the zone of this node, if that zone needs a copy.
     own_zone: Option<Vec<NodeId>>,
-    /// The number of members that should keep it and are away, and the cold ones among them.
-    pub(super) away: usize,
+    /// The cold members that should keep it, and get it when they return. No laptop replaces them.
     sleepers: Vec<NodeId>,
-    /// The number of copies that are presumed on other members.
-    pub(super) presumed: usize,
+    /// The other members that have a location, and have not answered.
+    recorded: BTreeMap<NodeId, CopyKind>,
     /// 1 if the copy on this node counts, and otherwise 0.
     pub(super) own: usize,
     pub(super) open: BTreeSet<NodeId>,
-    pub(super) answered: BTreeSet<NodeId>,
-    pub(super) keep: BTreeSet<NodeId>,
-    cache: BTreeSet<NodeId>,
+    pub(super) answers: LiveAnswers,
+    keep: BTreeSet<NodeId>,
+    lend: BTreeSet<NodeId>,
     pub(super) taking: BTreeSet<NodeId>,
     /// The members that were asked to take the content.
-    pub(super) tried: BTreeSet<NodeId>,
-    pub(super) is_undecided: bool,
+    tried: BTreeSet<NodeId>,
+    /// Whether a member has asked for more time, and whether one has not answered.
+    pub(super) is_postponed: bool,
+    pub(super) has_silent: bool,
 }
 
 impl KeepInquiry {
@@ -54,36 +64,61 @@ impl KeepInquiry {
         number: u64,
         me: NodeId,
         id: ContentId,
-        copies: usize,
+        care: &ContentCare,
         map: &HolderMap,
     ) -> Self {
-        let ranked = map.ranked(id, copies);
-        let is_asked = |it: &NodeId| *it != me && !map.is_away(it);
-        let members = Vec::from_iter(ranked.iter().copied().filter(is_asked));
+        let record = &care.need.record;
+        let required = record.required(map);
 
-        let selected = || ranked.iter().take(copies).copied();
-        let away = || selected().filter(|it| map.is_away(it));
+        // A user who frees a file relies on a stored copy, which no other user can edit.
+        let is_freed = matches!(care.own.folder, FolderForm::Leaving | FolderForm::Freed);
+        let counts_lenders = record.counts_folders(map) && !is_freed;
+        let is_gone = |it: NodeId| it == me || map.is_absent(&it);
+        let mut recorded = copies(record, &LiveAnswers::new(), map, is_gone).holders;
+        recorded.retain(|_, kind| counts_lenders || *kind == CopyKind::Stored);
+
+        let ranked = map.ranked(id, required);
+        let is_asked = |it: &NodeId| *it != me && map.is_awake(it);
+        let mut members = Vec::from_iter(ranked.iter().copied().filter(is_asked));
+        let mut candidates = members.clone();
+        // The last safe place passes its earlier versions on to laptops before it leaves.
+        let is_last = map.safe_members().iter().eq([&me]) && !ranked.contains(&me);
+        candidates.retain(|it| record.is_current || is_last || map.takes_deliveries(it));
+        let unranked = recorded.keys().filter(|it| !ranked.contains(it));
+        members.extend(unranked.copied().filter(is_asked));
+
+        let selected = || ranked.iter().take(required).copied();
         let servers = selected().filter(|it| map.is_open_server(it) && is_asked(it));
+        let sleeps = |it: &NodeId| map.is_away(it) && map.is_cold(it) && !recorded.contains_key(it);
 
-        let mut zones = map.by_zone(&ranked, copies);
+        let mut zones = map.by_zone(&ranked, required);
         let own_zone = zones.extract_if(.., |(_, it)| it.contains(&me)).next();
         let own_zone = own_zone.map(|(_, it)| it.into_iter().filter(is_asked).collect());
 
         Self {
             number,
-            copies,
+            copies: required,
+            is_current: record.is_current,
+            counts_lenders,
             open: members.iter().copied().collect(),
             members,
+            candidates,
             is_ranked: ranked.contains(&me),
             better: ranked.iter().copied().take_while(|it| *it != me).collect(),
+            is_safe_place: map.safe_members().contains(&me),
             servers: servers.collect(),
             warm_server: map.warm_server(id).filter(is_asked),
             zones,
             own_zone,
-            away: away().count(),
-            sleepers: away().filter(|it| map.is_cold(it)).collect(),
+            sleepers: selected().filter(sleeps).collect(),
+            recorded,
             ..Self::default()
         }
+    }
+
+    /// Lets no asked member count by its location, because it may be leaving the mesh, too.
+    pub(super) fn demand_answers(&mut self) {
+        self.recorded.retain(|it, _| !self.members.contains(it));
     }
 
     /// Returns a further question to a member, and notes that its answer is open.
@@ -99,83 +134,123 @@ impl KeepInquiry {
         }
     }
 
+    /// Asks a member for a required copy.
+    pub(super) fn ask_for_copy(
+        &mut self,
+        member: NodeId,
+        id: ContentId,
+        map: &HolderMap,
+    ) -> HolderOutput {
+        let is_laptop = !map.safe_members().contains(&member) && !map.is_cold(&member);
+        let wish = if !self.is_current {
+            KeepWish::Spare
+        } else if self.counts_lenders && is_laptop {
+            KeepWish::Hold
+        } else {
+            KeepWish::Take
+        };
+        self.ask(member, id, wish)
+    }
+
     /// Notes the answer of a member, or `None` if it has not answered.
     pub(super) fn note_answer(&mut self, member: NodeId, answer: Option<KeepAnswer>) {
-        self.is_undecided |= matches!(answer, None | Some(KeepAnswer::Later));
-        self.answered.extend(answer.map(|_| member));
-
         // The member may have begun to evict its copy since its first answer.
-        self.cache.remove(&member);
-        let members = match answer {
-            Some(KeepAnswer::Keeps) => &mut self.keep,
-            Some(KeepAnswer::Caches) => &mut self.cache,
-            Some(KeepAnswer::Takes) => &mut self.taking,
-            Some(KeepAnswer::Later | KeepAnswer::Lacks) => return,
+        self.lend.remove(&member);
+        self.answers.remove(&member);
+        self.is_postponed |= answer == Some(KeepAnswer::Later);
+        let Some(answer) = answer else {
             // A member that does not answer is not asked to take the content.
-            None => &mut self.tried,
+            self.has_silent = true;
+            self.tried.insert(member);
+            return;
+        };
+        if answer == KeepAnswer::Later {
+            return;
+        }
+
+        self.recorded.remove(&member);
+        self.answers.insert(member, answer.copy());
+        let members = match answer {
+            KeepAnswer::Keeps => &mut self.keep,
+            KeepAnswer::Lends if self.counts_lenders && !self.servers.contains(&member) => {
+                &mut self.lend
+            }
+            KeepAnswer::Takes => &mut self.taking,
+            KeepAnswer::Lends | KeepAnswer::Caches | KeepAnswer::Later | KeepAnswer::Lacks => {
+                return;
+            }
         };
         members.insert(member);
     }
 
-    /// The number of other members that have the whole content.
-    pub(super) fn others(&self) -> usize {
-        self.keep.len() + self.cache.len()
+    /// Whether another member in a safe place has promised the content. A cached copy there is enough,
+    /// because a safe place deletes a content only after another one has confirmed it.
+    pub(super) fn is_promised(&self, map: &HolderMap) -> bool {
+        let mut stored = self
+            .answers
+            .iter()
+            .filter(|it| *it.1 == Some(CopyKind::Stored));
+        stored.any(|it| map.takes_deliveries(it.0))
     }
 
-    /// Whether another member in a safe place has the content. A cached copy there is enough, because
-    /// a safe place deletes a content only after another one has confirmed it.
-    pub(super) fn is_safe(&self, places: SafePlaces<'_>) -> bool {
-        let mut holders = self.keep.iter().chain(&self.cache);
-        holders.any(|it| places.contains(*it))
+    /// The same, or a safe place that has not answered has a location.
+    pub(super) fn has_safe_place(&self, map: &HolderMap) -> bool {
+        let mut stored = self.recorded.iter().filter(|it| *it.1 == CopyKind::Stored);
+        self.is_promised(map) || stored.any(|it| map.takes_deliveries(it.0))
     }
 
-    /// Whether the content has its required copies, and no member that should have one is fetching it.
-    pub(super) fn has_copies(&self, aim: HolderAim) -> bool {
-        let in_bare_zones = self.bare_zones().flat_map(|(_, members)| members);
-        let mut awaited = in_bare_zones.chain(&self.servers).chain(&self.warm_server);
-        let is_awaited = awaited.any(|it| self.taking.contains(it));
-
-        self.counted() >= self.copies && !is_awaited && self.waiting_for_cold(aim) == 0
+    pub(super) fn has_heard_safe_place(&self, map: &HolderMap) -> bool {
+        self.answers.keys().any(|it| map.takes_deliveries(it))
     }
 
+    pub(super) fn has_lender(&self) -> bool {
+        !self.lend.is_empty()
+    }
+
+    /// The number of required copies on other members.
     fn counted(&self) -> usize {
-        self.keep.len() + self.presumed + self.own
+        self.keep.len() + self.lend.len() + self.recorded.len()
     }
 
-    /// The number of copies that sleeping cold members get when they return. No laptop replaces them.
-    const fn waiting_for_cold(&self, aim: HolderAim) -> usize {
-        if aim.is_spread() {
-            self.sleepers.len()
-        } else {
-            0
-        }
+    /// Whether other members have all required copies, and some of these members cannot confirm them.
+    pub(super) fn is_complete_with_sleepers(&self) -> bool {
+        !self.recorded.is_empty() && self.counted() >= self.copies
     }
 
     /// Returns the next member that should take a required copy.
-    pub(super) fn next_for_copy(&self, aim: HolderAim) -> Option<NodeId> {
-        let for_zone = self.next_for_zone(aim);
-        let expected = self.counted() + self.taking.len() + self.waiting_for_cold(aim);
-        match expected >= self.copies {
-            true => self.next_of(&self.servers).or(for_zone),
-            false => for_zone.or_else(|| self.next_of(&self.members)),
+    pub(super) fn next_for_copy(&self) -> Option<NodeId> {
+        let for_zone = self.next_for_zone();
+        let expected = self.counted() + self.own + self.taking.len() + self.sleepers.len();
+        if expected >= self.copies {
+            return self.next_of(&self.servers).or(for_zone);
         }
+        for_zone.or_else(|| self.next_of(&self.candidates))
     }
 
     /// Returns a safe place that should take the content, unless one is fetching it.
-    pub(super) fn next_safe(&self, places: SafePlaces<'_>) -> Option<NodeId> {
-        if self.taking.iter().any(|it| places.contains(*it)) {
+    pub(super) fn next_safe(&self, map: &HolderMap) -> Option<NodeId> {
+        if self.taking.iter().any(|it| map.takes_deliveries(it)) {
             return None;
         }
-        let safe = self.members.iter().filter(|it| places.contains(**it));
+        let safe = self.candidates.iter().filter(|it| map.takes_deliveries(it));
         self.next_of(&Vec::from_iter(safe.copied()))
+    }
+
+    /// Returns a member that keeps the content without a location. A wish for the copy lets it add one.
+    pub(super) fn next_unlocated(&self, record: &ContentRecord, map: &HolderMap) -> Option<NodeId> {
+        let lacks_location = |member: &&NodeId| {
+            let mut unrecorded = map.unrecorded();
+            let is_located = record
+                .holders(map)
+                .any(|it| it == (**member, CopyKind::Stored));
+            !is_located && !self.tried.contains(*member) && !unrecorded.any(|it| it == **member)
+        };
+        self.keep.iter().find(lacks_location).copied()
     }
 
     /// Returns the warm server if it has answered that it lacks the content.
     pub(super) fn next_for_warmth(&self) -> Option<NodeId> {
-        let lacks = |it: &NodeId| {
-            let having = [&self.keep, &self.cache, &self.taking];
-            self.answered.contains(it) && having.iter().all(|members| !members.contains(it))
-        };
+        let lacks = |it: &NodeId| self.answers.get(it) == Some(&None) && !self.taking.contains(it);
         self.warm_server
             .filter(|it| lacks(it) && !self.has_wished_warmth)
     }
@@ -183,20 +258,20 @@ impl KeepInquiry {
     /// Returns the next member that should take the place of this node's copy.
     pub(super) fn next_successor(&self) -> Option<NodeId> {
         let zone = self.own_zone.as_deref().unwrap_or_default();
-        let has_successor = |it: &NodeId| self.keep.contains(it) || self.taking.contains(it);
+        let has_successor = |it: &NodeId| self.has_copy(it) || self.taking.contains(it);
         if !zone.iter().any(has_successor)
             && let Some(member) = self.next_of(zone)
         {
             return Some(member);
         }
 
-        let is_short = self.keep.len() + self.taking.len() < self.copies;
-        is_short.then(|| self.next_of(&self.members)).flatten()
+        let is_short = self.counted() + self.taking.len() < self.copies;
+        is_short.then(|| self.next_of(&self.candidates)).flatten()
     }
 
-    /// Whether other members keep all required copies, including that of this node's zone.
+    /// Whether other members have confirmed all required copies, including that of this node's zone.
     pub(super) fn is_kept_by_others(&self) -> bool {
-        self.are_enough(&self.members, 0)
+        !self.keep.is_empty() && self.are_enough(&self.members, self.lend.len())
     }
 
     /// Whether better members keep all required copies. Worse ones do not count, or two members would
@@ -207,7 +282,9 @@ impl KeepInquiry {
 
     /// Whether this node has to keep the content, also when the expected copies are there.
     pub(super) fn is_own_copy_needed(&self) -> bool {
-        self.is_ranked && !self.are_enough(&self.better, self.presumed + self.taking.len())
+        let others = self.recorded.keys().chain(&self.lend);
+        let others = others.filter(|it| !self.is_safe_place || self.better.contains(it));
+        self.is_ranked && !self.are_enough(&self.better, others.count() + self.taking.len())
     }
 
     /// Whether those of some members that keep the content can replace this node, with `further` copies.
@@ -218,42 +295,33 @@ impl KeepInquiry {
         keepers.len() + further >= self.copies && self.own_zone.as_ref().is_none_or(has_keeper)
     }
 
-    /// Returns the zones without a confirmed copy.
-    fn bare_zones(&self) -> impl Iterator<Item = &(String, Vec<NodeId>)> {
-        let zones = self.zones.iter();
-        zones.filter(|(_, members)| !members.iter().any(|it| self.keep.contains(it)))
+    fn has_copy(&self, member: &NodeId) -> bool {
+        self.keep.contains(member)
+            || self.lend.contains(member)
+            || self.recorded.contains_key(member)
     }
 
-    /// Whether the member that should keep the copy of a zone has answered.
-    fn has_heard(&self, zone: &[NodeId]) -> bool {
-        zone.first().is_some_and(|it| self.answered.contains(it))
+    /// Whether a zone besides that of this node should have a copy.
+    pub(super) fn wants_zone(&self, zone: &str) -> bool {
+        self.zones.iter().any(|it| it.0 == zone)
     }
 
     /// Returns a member that should take the content, because its zone has no copy.
-    fn next_for_zone(&self, aim: HolderAim) -> Option<NodeId> {
-        let zones = self.bare_zones().map(|(_, members)| members);
-        let waits = |zone: &&Vec<NodeId>| zone.iter().any(|it| self.sleepers.contains(it));
-        let lacking = zones.filter(|it| aim.is_spread() && !waits(it) || self.has_heard(it));
-        let idle = lacking.filter(|members| !members.iter().any(|it| self.taking.contains(it)));
-        let reachable = idle.flatten().filter(|it| self.answered.contains(*it));
-        self.next_of(&Vec::from_iter(reachable.copied()))
-    }
-
-    pub(super) fn zone_copies(&self) -> ZoneCopies {
-        let mut found = ZoneCopies::default();
-        for (zone, members) in self.bare_zones() {
-            match self.has_heard(members) {
-                true => found.lacking.push(zone.clone()),
-                false => found.silent.push(zone.clone()),
-            }
-        }
-        found
+    fn next_for_zone(&self) -> Option<NodeId> {
+        let is_served = |it: &NodeId| {
+            self.has_copy(it) || self.taking.contains(it) || self.sleepers.contains(it)
+        };
+        let zones = self.zones.iter().map(|(_, members)| members);
+        let bare = zones.filter(|members| !members.iter().any(is_served));
+        self.next_of(&Vec::from_iter(bare.flatten().copied()))
     }
 
     /// Returns the first of some members that can be asked to take the content.
     fn next_of(&self, members: &[NodeId]) -> Option<NodeId> {
-        let asked = [&self.keep, &self.taking, &self.tried];
-        let is_new = |member: &&NodeId| asked.iter().all(|members| !members.contains(*member));
+        let is_new = |it: &&NodeId| {
+            let is_busy = self.has_copy(it) || self.taking.contains(it) || self.tried.contains(it);
+            !is_busy && self.candidates.contains(it)
+        };
         members.iter().find(is_new).copied()
     }
 }

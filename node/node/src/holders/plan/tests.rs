@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use meshwork_base::splitmix::{STEP, mix};
 use meshwork_dht::Seat;
 
-use super::super::map::HolderSeat;
 use super::*;
-use crate::holders::map::COPIES;
+use crate::copies::map::COPIES;
+use crate::copies::map::HolderSeat;
 use crate::holders::space::SpaceLimits;
+use crate::transfer::record::ContentRecord;
 
 const NODES: u8 = 5;
 const CONTENTS: u8 = 4;
@@ -77,6 +78,10 @@ fn content(number: u8) -> ContentId {
     }
 }
 
+fn needed() -> ContentNeed {
+    ContentNeed::Needed(NeededContent::of(ContentRecord::unread()))
+}
+
 fn room(room_bytes: u64) -> SpaceLimits {
     SpaceLimits {
         room_bytes,
@@ -138,9 +143,7 @@ impl Holders {
 
     fn look_after(&mut self, node: NodeId, id: ContentId, aim: HolderAim) {
         if self.held[&node].contains(&id) {
-            let is_whole = true;
-            self.plan(node)
-                .look_after(ListedContent { id, is_whole }, aim);
+            self.plan(node).look_after(id, aim);
             self.carry_out(node);
         }
     }
@@ -148,7 +151,7 @@ impl Holders {
     fn carry_out(&mut self, node: NodeId) {
         while let Some(output) = self.plan(node).poll_output() {
             self.sent.push(match output {
-                HolderOutput::ReadReferences { id } => Sent::Read { node, id },
+                HolderOutput::ReadReferences { id, .. } => Sent::Read { node, id },
                 HolderOutput::Ask {
                     member,
                     inquiry,
@@ -163,7 +166,7 @@ impl Holders {
                 },
                 HolderOutput::Take { id, .. } => Sent::Take { node, id },
                 HolderOutput::Delete { id, .. } => Sent::Delete { node, id },
-                HolderOutput::Done { .. } => continue,
+                HolderOutput::Record { .. } | HolderOutput::Done { .. } => continue,
             });
         }
     }
@@ -202,10 +205,10 @@ impl Holders {
             Sent::Read { node, id } => {
                 let need = match (is_lost, self.used.contains(&id)) {
                     (true, _) => ContentNeed::Unknown,
-                    (false, true) => ContentNeed::Copies(COPIES),
+                    (false, true) => needed(),
                     (false, false) => ContentNeed::Unused,
                 };
-                self.plan(node).handle_need(id, need);
+                self.plan(node).handle_need(id, need, OwnCopies::STORED);
                 self.carry_out(node);
             }
             Sent::Take { node, id } => {
@@ -213,7 +216,7 @@ impl Holders {
                     self.held.get_mut(&node).unwrap().insert(id);
                 }
                 self.plan(node).handle_taken(id, 0);
-                self.look_after(node, id, HolderAim::Spread);
+                self.look_after(node, id, HolderAim::Repair);
             }
             Sent::Delete { node, id } => self.delete(node, id),
         }
@@ -221,8 +224,8 @@ impl Holders {
 
     fn answer(&mut self, from: NodeId, to: NodeId, id: ContentId, wish: KeepWish) -> KeepAnswer {
         let held = match self.held[&to].contains(&id) {
-            true => HeldPart::Whole,
-            false => HeldPart::Less,
+            true => OwnCopies::STORED,
+            false => OwnCopies::default(),
         };
         let answer = self.plan(to).answer(from, (id, held), wish);
         self.carry_out(to);
@@ -248,8 +251,7 @@ impl Holders {
         match self.draws.below(40) {
             0 => self.start(node),
             1..20 => self.look_after(node, id, HolderAim::Free),
-            20..30 => self.look_after(node, id, HolderAim::Maintain),
-            _ => self.look_after(node, id, HolderAim::Spread),
+            _ => self.look_after(node, id, HolderAim::Repair),
         }
     }
 
@@ -266,7 +268,7 @@ impl Holders {
     fn settle(&mut self) {
         for _ in 0..8 {
             for (node, id) in self.all() {
-                self.look_after(node, id, HolderAim::Spread);
+                self.look_after(node, id, HolderAim::Repair);
                 while !self.sent.is_empty() {
                     self.arrive();
                 }
@@ -314,7 +316,7 @@ fn contents_without_references_are_deleted_everywhere() {
 #[cfg(feature = "planted")]
 #[test]
 fn a_promise_of_a_node_that_deletes_the_content_is_found() {
-    use meshwork_membership::planted::with;
+    use meshwork_membership::planted::{Bug, with};
 
     let breaks = |seed: u64| {
         let run = || with(Bug::PromiseWhileFreeing, || Holders::new(seed).run());
@@ -328,10 +330,9 @@ fn an_answer_counts_for_its_own_inquiry_alone() {
     let (me, id) = (node(0), content(0));
     let mut plan = HolderPlan::new(me);
     plan.set_map(map());
-    let is_whole = true;
     let inquire = |plan: &mut HolderPlan| {
-        plan.look_after(ListedContent { id, is_whole }, HolderAim::Free);
-        plan.handle_need(id, ContentNeed::Copies(COPIES));
+        plan.look_after(id, HolderAim::Free);
+        plan.handle_need(id, needed(), OwnCopies::STORED);
         let outputs = std::iter::from_fn(|| plan.poll_output());
         let asked = outputs.filter_map(|output| {
             let HolderOutput::Ask {
@@ -355,8 +356,12 @@ fn an_answer_counts_for_its_own_inquiry_alone() {
         plan.handle_answer(id, *asked, Some(KeepAnswer::Lacks));
     }
     let outputs: Vec<HolderOutput> = std::iter::from_fn(|| plan.poll_output()).collect();
-    let result = CareResult::Open;
-    assert_eq!(outputs, [HolderOutput::Done { id, result }]);
+    let asks_for_copy =
+        |it: &HolderOutput| matches!(it, HolderOutput::Ask { wish, .. } if *wish == KeepWish::Hold);
+    assert!(
+        matches!(&outputs[..], [only] if asks_for_copy(only)),
+        "{outputs:?}"
+    );
 }
 
 #[test]
@@ -364,12 +369,12 @@ fn a_member_without_room_is_passed_over() {
     let (me, id) = (node(0), content(0));
     let mut plan = HolderPlan::new(me);
     plan.set_map(map());
-    let whole = (id, HeldPart::Whole);
+    let whole = (id, OwnCopies::STORED);
     assert_eq!(
         plan.answer(node(1), whole, KeepWish::Tell),
         KeepAnswer::Keeps
     );
-    let nothing = (id, HeldPart::Less);
+    let nothing = (id, OwnCopies::default());
     assert_eq!(
         plan.answer(node(1), nothing, KeepWish::Tell),
         KeepAnswer::Lacks
@@ -383,7 +388,7 @@ fn a_member_without_room_is_passed_over() {
         let answer = plan.answer(node(1), nothing, KeepWish::Take);
         assert_eq!(answer, KeepAnswer::Takes);
     }
-    let other = (content(1), HeldPart::Less);
+    let other = (content(1), OwnCopies::default());
     let answer = plan.answer(node(1), other, KeepWish::Take);
     assert_eq!(answer, KeepAnswer::Lacks);
 }

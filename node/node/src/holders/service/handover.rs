@@ -2,19 +2,20 @@
 
 use std::time::Duration;
 
-use meshwork_protocol::MemberRoom;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{HolderService, SURVEY_PAUSE};
 use crate::driver::reply;
+use crate::holders::plan::HolderAim;
+use crate::transfer::LeftContents;
 
 /// The handover of a node that is about to leave the mesh.
 #[derive(Debug)]
 pub(super) struct HandOver {
     until: Instant,
     /// Absent after the answer. The node stops soon, or else offers room again.
-    answer: Option<oneshot::Sender<usize>>,
+    answer: Option<oneshot::Sender<LeftContents>>,
 }
 
 /// The time in which a node stops after it has handed over its contents. Later, it counts as
@@ -34,20 +35,22 @@ impl HandOver {
 
 impl HolderService {
     /// Hands over all contents, because the node is about to leave the mesh.
-    pub(super) fn leave(&mut self, patience: Duration, answer: oneshot::Sender<usize>) {
+    pub(super) fn leave(&mut self, patience: Duration, answer: oneshot::Sender<LeftContents>) {
         let now = Instant::now();
         self.leaving = Some(HandOver {
             until: now + patience,
             answer: Some(answer),
         });
-        self.room.offered = MemberRoom::default();
+        self.follow_ledger(now);
         self.plan.leave();
         if let Some(survey) = &self.survey {
-            let map = self.map_of(survey);
-            self.plan.set_map(map);
+            self.plan.set_map(survey.map(Some(self.me)));
             self.schedule.note_others(&self.plan);
         }
         self.schedule.leave(now);
+        for id in self.tools.contents.loans().lent() {
+            self.schedule.add(now, id, HolderAim::Repair);
+        }
         self.survey_at = now;
     }
 
@@ -73,7 +76,9 @@ impl HolderService {
         leaving.until = now + STOPS_WITHIN;
         let has_any = !self.room.is_counted() || self.plan.ledger.contents() > 0;
         let is_unknown = has_any && !self.schedule.is_examined();
-        reply(answer, self.schedule.left().max(is_unknown.into()));
+        let known = self.schedule.left();
+        let count = known.len().max(is_unknown.into());
+        reply(answer, LeftContents { count, known });
     }
 
     /// Offers room again, because the node has not left the mesh.

@@ -5,15 +5,17 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshwork_protocol::MemberRoom;
+use meshwork_crdt::ReplicaId;
+use meshwork_protocol::{MemberRoom, PublishedStore};
 use meshwork_store::content::{ContentStore, ListedContent};
 use meshwork_sync::MemberTier;
 use tokio::time::Instant;
 
 use super::HolderService;
-use crate::holders::ledger::CacheNote;
+use crate::copies::survey::ROOM_UNIT_MIB;
+use crate::holders::ledger::{CacheNote, StoreIdentity};
 use crate::holders::plan::HolderAim;
-use crate::holders::space::{FileSpace, ROOM_UNIT_MIB, offered};
+use crate::holders::space::{FileSpace, offered};
 use crate::holders::tasks::ServiceEvent;
 use crate::transfer::{Admission, ContentTotals, Newcomer, SpaceGrant, SpaceOutlook, SpaceWish};
 
@@ -22,6 +24,10 @@ use crate::transfer::{Admission, ContentTotals, Newcomer, SpaceGrant, SpaceOutlo
 pub(super) struct RoomState {
     pub(super) space: FileSpace,
     pub(super) offered: MemberRoom,
+    /// The replica id of the node's writes at the last survey.
+    writer: ReplicaId,
+    /// Whether the store needs a new id, although it has lost no content.
+    pub(super) has_void_locations: bool,
     /// When the last count has ended. The ledger is incomplete before the first.
     counted_at: Option<Instant>,
     /// The beginning of the next count, or `None` during a count.
@@ -59,10 +65,12 @@ const FOLDERS_AT_ONCE: u8 = 16;
 const RECLAIM_MS_EACH: u64 = 20;
 
 impl RoomState {
-    pub(super) fn new(space: FileSpace, now: Instant) -> Self {
+    pub(super) fn new(space: FileSpace, writer: ReplicaId, now: Instant) -> Self {
         Self {
             space,
             offered: MemberRoom::default(),
+            writer,
+            has_void_locations: false,
             counted_at: None,
             count_at: Some(now),
             count_began: now,
@@ -135,6 +143,7 @@ impl HolderService {
         self.plan.ledger.end_count(elapsed);
         self.measure(free_bytes);
         self.review_evictions(now);
+        self.follow_store();
 
         let Some(note) = self.plan.ledger.take_note() else {
             return self.schedule_count();
@@ -166,17 +175,16 @@ impl HolderService {
     /// Sets the time of the next count, after one has ended.
     pub(super) fn schedule_count(&mut self) {
         let now = Instant::now();
-        let ledger = &self.plan.ledger;
-        let contents = ledger.contents() as u64;
+        let contents = self.plan.ledger.contents();
         let is_short = contents > 0 && self.tools.contents.uploads().is_disk_short();
-        if is_short && self.room.reclaim_at <= now {
-            self.room.reclaim_at = now + Duration::from_millis(RECLAIM_MS_EACH * contents);
-            self.schedule.hurry(now);
+        if is_short {
+            self.reclaim(now);
         }
 
         // A node with a full disk offers room again soon after space was freed.
+        let ledger = &self.plan.ledger;
         let is_small = ledger.limits().cache_bytes < ROOM_UNIT_MIB << 20;
-        let is_on_battery = self.survey.as_ref().is_some_and(|it| it.is_on_battery);
+        let is_on_battery = self.is_on_battery();
         let has_changes = std::mem::take(&mut self.room.count_again) || ledger.is_over_room();
         let pause = if has_changes {
             Duration::ZERO
@@ -192,11 +200,54 @@ impl HolderService {
         self.room.count_at = Some(now + pause.max(self.room.count_pause));
     }
 
+    /// Searches for the contents of deleted files, unless the last search is recent.
+    fn reclaim(&mut self, now: Instant) {
+        if self.room.reclaim_at <= now && self.schedule.is_examined() {
+            let pause = Duration::from_millis(RECLAIM_MS_EACH * self.plan.ledger.contents() as u64);
+            self.room.reclaim_at = now + pause.max(COUNT_AFTER_CHANGE);
+            self.schedule.sweep_soon(now);
+        }
+    }
+
     /// Counts the contents again soon, because some have changed.
     pub(super) fn count_soon(&mut self) {
         match &mut self.room.count_at {
             Some(at) => *at = (*at).min(Instant::now() + self.room.count_pause),
             None => self.room.count_again = true,
+        }
+    }
+}
+
+/// The id of the store.
+impl HolderService {
+    pub(super) const fn note_writer(&mut self, writer: ReplicaId) {
+        self.room.writer = writer;
+    }
+
+    /// Draws a new id if the locations under the last one may be wrong, and returns the store to publish.
+    fn follow_store(&mut self) -> PublishedStore {
+        let ledger = &mut self.plan.ledger;
+        let writer = self.room.writer.to_bytes();
+        let is_void = std::mem::take(&mut self.room.has_void_locations);
+        let known = ledger.store().filter(|it| it.writer == writer && !is_void);
+
+        let mut store = known.unwrap_or_else(|| StoreIdentity {
+            id: meshwork_base::admission::random().map_or(0, |it| u64::from_le_bytes(*it)),
+            writer,
+            is_recorded: ledger.contents() == 0,
+        });
+        store.is_recorded |= self.plan.store == Some(store.id) && self.schedule.is_recorded();
+        if known != Some(store) {
+            ledger.set_store(store);
+            // The count that is in progress stores the note.
+            if self.room.count_at.is_some() {
+                self.count_soon();
+            }
+        }
+
+        PublishedStore {
+            id: store.id,
+            is_recorded: store.is_recorded,
         }
     }
 }
@@ -240,21 +291,27 @@ impl HolderService {
             return;
         }
 
+        if self.plan.ledger.take_lack_of_room() {
+            self.reclaim(now);
+        }
+
+        let store = Some(self.follow_store());
         let ledger = &mut self.plan.ledger;
         ledger.set_arriving(self.tools.contents.arriving().total());
-        let offer = match self.leaving {
+        let room = match self.leaving {
             Some(_) => MemberRoom::default(),
-            None => offered(ledger.limits(), ledger.kept_bytes(), self.room.offered),
+            None => offered(ledger.limits(), ledger.current_bytes(), self.room.offered),
         };
+        let offer = MemberRoom { store, ..room };
         if std::mem::replace(&mut self.room.offered, offer) != offer {
             self.survey_at = now;
         }
 
         // Without members, it is unknown which of them should keep a content.
         while self.survey.is_some()
-            && let Some(content) = self.plan.poll_eviction()
+            && let Some(id) = self.plan.poll_eviction()
         {
-            self.schedule.add(now, content, HolderAim::Evict);
+            self.schedule.add(now, id, HolderAim::Evict);
         }
     }
 

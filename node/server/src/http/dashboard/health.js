@@ -109,11 +109,16 @@ function isBehind(member) {
   return Date.now() - waiting.get(member.id) > 3000;
 }
 
+/** A laptop that is off for a weekend is not gone. */
+const GONE_SECONDS = 3 * 24 * 3600;
+
 function absence(member) {
   const { name, state, for_seconds: seconds, replaced_by: heir, holds_up: held } = member;
   if (state === 'suspect') return { level: 'warn', text: `${name} does not answer.` };
   const text = `${name} has been offline for ${span(seconds)}.`;
-  if (held) return { level: 'warn', text: `${text} ${many(held, 'partition')} wait for it. If it is gone for good, remove it.`, cure: removal(member) };
+  const waits = `${text} ${many(held, 'partition')} wait for it.`;
+  if (held && seconds < GONE_SECONDS) return { level: 'warn', text: waits };
+  if (held) return { level: 'warn', text: `${waits} If it is gone for good, remove it.`, cure: removal(member) };
   const kept = heir ? `${heir} has taken over its data.` : lag(member) ? `This node keeps ${lag(member)} for it.` : 'It gets all changes when it returns.';
   return { level: 'note', text: `${text} ${kept}`, away: name };
 }

@@ -111,7 +111,8 @@ routes! {
     ///
     /// The member no longer counts as a replica, its partitions are copied from the other replicas,
     /// and no member admits it again. With a new ticket, the machine can join as a new member. 409
-    /// `alive`: the member is alive, and neither `at_once` nor `force` is set. 403
+    /// `alive`: the member is alive, and neither `at_once` nor `force` is set. 409 `last_copies`: files
+    /// may be lost, and `accept_loss` is not set. 403
     /// `member_limited`: this node is a limited member.
     POST "/v1/members/remove" => members::remove, Node, Everywhere(Admin), About::default()
         .body::<members::MemberRemoval>()
@@ -121,7 +122,7 @@ routes! {
     ///
     /// The request can be repeated. 404 `no_such_member`: a zone is unknown. 409 `myself`: this node
     /// is in such a zone. 409 `alive`: a member is connected. 409 `early`: a member is not yet known
-    /// to be down.
+    /// to be down. 409 `last_copies`: files may be lost, and `accept_loss` is not set.
     POST "/v1/members/remove-zones" => members::remove_zones, Node, Everywhere(Admin), About::default()
         .body::<members::ZoneRemoval>()
         .answer::<ZonesRemoved>("The members, and the cost of their loss.").fails(&[404]);

@@ -6,7 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_membership::NodeId;
-use meshwork_node::internals::holders::{CacheNote, HeldPart, HolderAim, HolderPlan, SpaceLimits};
+use meshwork_node::internals::holders::{
+    CacheNote, HeldPart, HolderAim, HolderPlan, OwnCopies, SpaceLimits,
+};
+use meshwork_node::internals::transfer::FolderForm;
 use meshwork_store::content::{ContentId, ContentStore, ListedContent, StoredContent};
 
 use crate::content_disk::SimContentDisk;
@@ -16,7 +19,7 @@ use crate::content_disk::SimContentDisk;
 pub(super) struct FileHost {
     pub(super) disk: SimContentDisk,
     pub(super) store: Arc<ContentStore>,
-    /// The files of a synced folder. The node can send them, and promises nothing about them.
+    /// The files of a synced folder. The node can send them, and they count as copies.
     pub(super) lent: BTreeMap<ContentId, Arc<StoredContent>>,
     /// The contents that the plan has reported as safe in this run of the process.
     pub(super) safe: BTreeSet<ContentId>,
@@ -24,7 +27,7 @@ pub(super) struct FileHost {
     /// The list of the cached contents at the last count. It survives a crash.
     pub(super) note: CacheNote,
     pub(super) kept_in_note: BTreeSet<ContentId>,
-    evictions: Vec<ListedContent>,
+    evictions: Vec<ContentId>,
     /// The size of the admitted reads and uploads that have not ended.
     pub(super) arriving_bytes: u64,
     /// The run of the process that uses them.
@@ -36,6 +39,11 @@ const UNLIMITED: SpaceLimits = SpaceLimits {
     cache_bytes: u64::MAX,
     disk_bytes: u64::MAX,
 };
+
+/// No simulated disk is wiped, so the id of a store follows from that of its node.
+pub(super) fn store_of(node: NodeId) -> u64 {
+    u64::from_be_bytes(node.as_bytes().first_chunk().copied().unwrap_or_default())
+}
 
 impl FileHost {
     /// Opens the contents on a disk.
@@ -49,6 +57,7 @@ impl FileHost {
         store.clean_uploads();
         store.clean_parts();
         let mut plan = HolderPlan::new(id);
+        plan.store = Some(store_of(id));
         plan.ledger.set_limits(UNLIMITED);
         Self {
             disk,
@@ -125,11 +134,19 @@ impl FileHost {
         self.kept_in_note.contains(&id) && !self.plan.ledger.is_cached(id)
     }
 
-    /// Returns the part of a content that this machine can promise to keep.
-    pub(super) fn held(&self, id: ContentId) -> HeldPart {
-        match !self.disk.is_busy() && self.store.has_whole(id) {
-            true => HeldPart::Whole,
-            false => HeldPart::Less,
-        }
+    /// Returns the copies of a content on this machine.
+    pub(super) fn own(&self, id: ContentId) -> OwnCopies {
+        let held = if self.store.has_whole(id) {
+            HeldPart::Whole
+        } else if matches!(self.store.find(id), Ok(Some(_))) {
+            HeldPart::Part
+        } else {
+            HeldPart::Nothing
+        };
+        let folder = self
+            .lent
+            .get(&id)
+            .map_or(FolderForm::Absent, |_| FolderForm::Whole);
+        OwnCopies { held, folder }
     }
 }

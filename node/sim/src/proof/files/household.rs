@@ -209,12 +209,9 @@ impl HouseholdRun {
             .at(at, |it| open.retain(|id| !it.safe.contains(id)));
 
         for id in open.iter().copied() {
-            let aim = match self.book.at(at, |it| it.store.has_whole(id)) {
-                Some(true) => HolderAim::Spread,
-                Some(false) | None => HolderAim::Deliver,
-            };
             let content = ListedContent { id, is_whole: true };
-            self.world.look_after(&self.book, at, content, aim);
+            self.world
+                .look_after(&self.book, at, content, HolderAim::Repair);
         }
         open
     }

@@ -19,7 +19,7 @@ use meshwork_membership::NodeId;
 use meshwork_node::internals::files::{FileEntry, FileRule, FoundFile, new_reference};
 use meshwork_node::internals::holders::{
     COPIES, CareResult, ContentNeed, HolderAim, HolderMap, HolderOutput, HolderPlan, HolderSeat,
-    may_need, read_references, retire,
+    OwnCopies, change_locations, may_need, read_references, retire,
 };
 use meshwork_node::internals::transfer::{KeepAnswer, KeepWish};
 use meshwork_node::{Mesh, Options};
@@ -29,7 +29,7 @@ use meshwork_sync::{Key, Level, NamespaceSetting};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
-use self::host::FileHost;
+use self::host::{FileHost, store_of};
 use self::tiers::TierLayout;
 use super::fault::Fault;
 use super::schedule::Planned;
@@ -209,12 +209,14 @@ impl World {
         if let Some(content) = host.damaged() {
             self.wrong_content(content, format!("is damaged on n{machine} after a crash"));
         }
+        let stores = ids.iter().map(|id| (store_of(*id), *id)).collect();
         let map = HolderMap::new(ids.into_iter().map(|id| HolderSeat {
             id,
             seat: Seat::new("", 1),
             is_away: false,
             is_full: false,
         }));
+        let map = map.with_stores(stores, BTreeSet::new());
         host.plan.set_map(map.with_servers(book.servers.clone()));
         if let Some(before) = hosts.remove(&machine) {
             host.lent = before.lent;
@@ -333,7 +335,7 @@ impl World {
         }
         write.await.ok()?;
         let is_whole = true;
-        self.look_after(book, at, ListedContent { id, is_whole }, HolderAim::Spread);
+        self.look_after(book, at, ListedContent { id, is_whole }, HolderAim::Repair);
         Some(id)
     }
 
@@ -406,8 +408,7 @@ impl World {
         let place = book.below(contents.len().max(1) as u64);
         let place = usize::try_from(place).unwrap_or_default();
         let aim = match book.below(3) {
-            0 => HolderAim::Maintain,
-            1 => HolderAim::Spread,
+            0 | 1 => HolderAim::Repair,
             _ => HolderAim::Free,
         };
         let Some(content) = contents.get(place) else {
@@ -431,7 +432,7 @@ impl World {
 
     fn look_after(&self, book: &Rc<FileBook>, at: HostRun, content: ListedContent, aim: HolderAim) {
         self.tell(book, at, |plan| {
-            plan.look_after(content, aim);
+            plan.look_after(content.id, aim);
         });
     }
 
@@ -447,10 +448,25 @@ impl World {
 
     async fn carry_out_holding(&self, book: &Rc<FileBook>, at: HostRun, output: HolderOutput) {
         match output {
-            HolderOutput::ReadReferences { id } => {
+            HolderOutput::ReadReferences { id, aim } => {
                 book.at(at, |host| host.store.expect_removal(id));
-                let need = self.need_of(at, id).await.unwrap_or(ContentNeed::Unknown);
-                self.tell(book, at, |plan| plan.handle_need(id, need));
+                let need = self
+                    .need_of(at, id, aim)
+                    .await
+                    .unwrap_or(ContentNeed::Unknown);
+                let own = self.flushed_copies(book, at, id).await.unwrap_or_default();
+                self.tell(book, at, |plan| plan.handle_need(id, need, own));
+            }
+            HolderOutput::Record { id, change } => {
+                let mesh = self
+                    .mesh(at.machine)
+                    .filter(|_| book.at(at, |_| ()).is_some());
+                if let Some(mesh) = mesh {
+                    let written = change_locations(&mesh, &id.root, change)
+                        .await
+                        .then_some(());
+                    self.tell(book, at, |plan| plan.handle_recorded(id, written));
+                }
             }
             HolderOutput::Ask {
                 member,
@@ -464,8 +480,8 @@ impl World {
                 });
             }
             HolderOutput::Take { id, .. } => {
-                let need = self.need_of(at, id).await;
-                if let Some(ContentNeed::Copies(_) | ContentNeed::CopiesAndHere(_)) = need {
+                let need = self.need_of(at, id, HolderAim::Repair).await;
+                if let Some(ContentNeed::Needed(_)) = need {
                     self.copy(book, at, id).await;
                 }
 
@@ -473,13 +489,16 @@ impl World {
                 let stored = book.at(at, |host| host.bytes_of(id));
                 let stored = stored.filter(|_| book.layout.is_some()).unwrap_or(0);
                 book.moves.update(|it| it + 1);
-                self.tell(book, at, |plan| plan.handle_taken(id, stored));
+                self.tell(book, at, |plan| {
+                    plan.handle_taken(id, stored);
+                    plan.look_after(id, HolderAim::Repair);
+                });
             }
             HolderOutput::Delete { id, .. } => {
                 let removed = self.on_disk(book, at, |store| store.remove(id)).await;
                 let result = match removed {
                     Some(Ok(true)) => CareResult::Deleted,
-                    Some(Ok(false) | Err(_)) | None => CareResult::InUse,
+                    Some(Ok(false) | Err(_)) | None => CareResult::Postponed,
                 };
                 book.moves.update(|it| it + 1);
                 self.judge_copies(book);
@@ -487,7 +506,8 @@ impl World {
             }
             HolderOutput::Done { id, result } => {
                 book.at(at, |host| host.store.expect_no_removal(id));
-                if let CareResult::Safe | CareResult::Short { is_safe: true, .. } = result {
+                let is_delivered = matches!(result, CareResult::Unsettled(it) if it.is_delivered);
+                if is_delivered || result == CareResult::Settled {
                     book.at(at, |host| host.safe.insert(id));
                 }
                 self.judge_copies(book);
@@ -496,9 +516,9 @@ impl World {
     }
 
     /// Reads the references of a content, and asks other writers about those without a file.
-    async fn need_of(&self, at: HostRun, id: ContentId) -> Option<ContentNeed> {
+    async fn need_of(&self, at: HostRun, id: ContentId, aim: HolderAim) -> Option<ContentNeed> {
         let mesh: Mesh = self.mesh(at.machine)?;
-        let found = read_references(&mesh, &id.root, &BTreeSet::new()).await;
+        let found = read_references(&mesh, &id.root, &BTreeSet::new(), aim).await;
         for (writer, written) in found.doubtful {
             let other = self.inner.borrow().number(writer);
             if let Some(other) = other.filter(|other| self.is_open(at.machine, *other))
@@ -509,6 +529,20 @@ impl World {
             }
         }
         Some(found.need)
+    }
+
+    /// Returns the copies of a content on a machine. A crash can still take one that is being written.
+    async fn flushed_copies(
+        &self,
+        book: &FileBook,
+        at: HostRun,
+        id: ContentId,
+    ) -> Option<OwnCopies> {
+        while book.at(at, |host| host.disk.is_busy())? {
+            self.sleep(Duration::from_millis(5)).await;
+            self.runs(at).then_some(())?;
+        }
+        book.at(at, |host| host.own(id))
     }
 
     /// Asks a member about a content. Returns `None` if it does not answer.
@@ -526,10 +560,10 @@ impl World {
             return None;
         }
         let me = self.inner.borrow().machines[from.machine].id;
-        let held = book.at(to, |host| host.held(id))?;
+        let own = self.flushed_copies(book, to, id).await?;
         let mut answer = None;
         self.tell(book, to, |plan| {
-            answer = Some(plan.answer(me, (id, held), wish));
+            answer = Some(plan.answer(me, (id, own), wish));
         });
         self.sleep(book.pause(Duration::from_millis(100))).await;
         answer.filter(|_| self.is_open(from.machine, other))
@@ -563,7 +597,7 @@ impl World {
                     continue;
                 };
                 for content in book.at(at, |host| host.list()).unwrap_or_default() {
-                    self.look_after(book, at, content, HolderAim::Spread);
+                    self.look_after(book, at, content, HolderAim::Repair);
                 }
             }
             self.sleep(secs(5)).await;

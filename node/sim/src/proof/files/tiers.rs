@@ -149,7 +149,9 @@ impl TierLayout {
             is_away: world.mesh(machine).is_none(),
             is_full: false,
         });
+        let stores = (0..MACHINES).map(|it| (super::host::store_of(id_of(it)), id_of(it)));
         HolderMap::new(seats)
+            .with_stores(stores.collect(), BTreeSet::new())
             .with_servers(with_duty(TierDuty::Server))
             .with_cold(with_duty(TierDuty::Cold))
     }
@@ -211,7 +213,7 @@ impl TierRun {
             self.add_photo(photo).await;
             for _ in 0..VIEWS_PER_PHOTO {
                 self.view_photo().await;
-                self.tend(secs(5), HolderAim::Spread).await?;
+                self.tend(secs(5)).await?;
             }
         }
 
@@ -260,7 +262,7 @@ impl TierRun {
         self.layout().photos.borrow_mut().push(id);
         book.at(at, |host| host.plan.note_written(id));
         let content = ListedContent { id, is_whole: true };
-        world.look_after(book, at, content, HolderAim::Spread);
+        world.look_after(book, at, content, HolderAim::Repair);
         Some(())
     }
 
@@ -332,7 +334,7 @@ impl TierRun {
     }
 
     /// Lets each running machine survey the members, count its contents and sweep them.
-    async fn tend(&self, elapsed: Duration, aim: HolderAim) -> Worked {
+    async fn tend(&self, elapsed: Duration) -> Worked {
         let (world, book) = (&self.world, &self.book);
         let running = Vec::from_iter((0..MACHINES).filter_map(|it| world.host(book, it)));
         for &at in &running {
@@ -343,7 +345,7 @@ impl TierRun {
                 host.list()
             });
             for content in contents.into_iter().flatten() {
-                world.look_after(book, at, content, aim);
+                world.look_after(book, at, content, HolderAim::Repair);
             }
         }
 
@@ -361,7 +363,7 @@ impl TierRun {
         let mut quiet_rounds = 0;
         for _ in 0..200 {
             let before = self.book.moves.get();
-            self.tend(HOUR, HolderAim::Maintain).await?;
+            self.tend(HOUR).await?;
 
             let do_all_run = (0..MACHINES).all(|it| self.world.mesh(it).is_some());
             let is_quiet = do_all_run && self.book.moves.get() == before;
@@ -399,7 +401,7 @@ impl TierRun {
                 NIGHT_HOURS => self.wake_nas(),
                 _ => {}
             }
-            self.tend(HOUR, HolderAim::Maintain).await?;
+            self.tend(HOUR).await?;
         }
 
         match self.book.moves.get() - before {

@@ -1,14 +1,11 @@
 //! Selects the members that should hold a content.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meshwork_dht::{Seat, View};
 use meshwork_membership::NodeId;
 use meshwork_protocol::internals::content_copies;
 use meshwork_store::content::ContentId;
-
-use super::ledger::HolderDuty;
-use crate::transfer::safety::SafePlaces;
 
 /// The members that offer room for contents.
 ///
@@ -29,6 +26,14 @@ pub struct HolderMap {
     away: BTreeSet<NodeId>,
     /// The zones over which copies are spread, even if they are down. Empty unless there are several.
     zones: BTreeSet<String>,
+    /// The members by the ids of their stores, also those without room.
+    stores: BTreeMap<u64, NodeId>,
+    /// The members that may have copies without a location.
+    unrecorded: BTreeSet<NodeId>,
+    /// The members that have been down for so long that others replace them, with their zones.
+    absent: BTreeMap<NodeId, String>,
+    /// Whether a member of an earlier release would take a file in a synced folder for a missing copy.
+    ignores_folders: bool,
 }
 
 /// A member that offers room.
@@ -56,6 +61,17 @@ pub const COPIES: usize = 2;
 /// The number of further members that may hold a content instead. With more, fewer contents move
 /// when members join, and more members are asked for a content.
 const SPARE: usize = 2;
+
+/// The part that a node has in the placement of contents.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum HolderDuty {
+    /// It offers no room.
+    #[default]
+    None,
+    Holder,
+    /// It is a server in front of cold storage.
+    Warm,
+}
 
 impl HolderMap {
     pub fn new(seats: impl IntoIterator<Item = HolderSeat>) -> Self {
@@ -89,6 +105,58 @@ impl HolderMap {
         Self { cold, ..self }
     }
 
+    pub fn with_stores(self, stores: BTreeMap<u64, NodeId>, unrecorded: BTreeSet<NodeId>) -> Self {
+        Self {
+            stores,
+            unrecorded,
+            ..self
+        }
+    }
+
+    pub(crate) fn with_absent(self, absent: BTreeMap<NodeId, String>) -> Self {
+        Self { absent, ..self }
+    }
+
+    pub(crate) fn ignoring_folders(self) -> Self {
+        Self {
+            ignores_folders: true,
+            ..self
+        }
+    }
+
+    pub(crate) const fn counts_folders(&self) -> bool {
+        !self.ignores_folders
+    }
+
+    pub(crate) fn owner_of(&self, store: u64) -> Option<NodeId> {
+        self.stores.get(&store).copied()
+    }
+
+    pub(crate) fn unrecorded(&self) -> impl Iterator<Item = NodeId> {
+        self.unrecorded.iter().copied()
+    }
+
+    pub(crate) fn is_absent(&self, member: &NodeId) -> bool {
+        self.absent.contains_key(member)
+    }
+
+    /// Whether a member offers room, and is reachable.
+    pub(crate) fn is_awake(&self, member: &NodeId) -> bool {
+        self.view.nodes.contains_key(member) && !self.is_away(member)
+    }
+
+    /// Returns the number of zones for contents that have one of these members.
+    pub(crate) fn zones_among<'a>(&self, members: impl Iterator<Item = &'a NodeId>) -> usize {
+        let zones = members.filter_map(|it| self.zone_of(it));
+        BTreeSet::from_iter(zones.filter(|it| self.zones.contains(*it))).len()
+    }
+
+    fn zone_of(&self, member: &NodeId) -> Option<&str> {
+        let seated = self.view.nodes.get(member).map(|it| &*it.zone);
+        seated.or_else(|| Some(self.absent.get(member)?))
+    }
+
+    /// The servers and, if there are any, the cold members.
     pub(crate) const fn safe_members(&self) -> &BTreeSet<NodeId> {
         &self.safe
     }
@@ -97,7 +165,7 @@ impl HolderMap {
         self.cold.contains(member)
     }
 
-    pub(super) fn duty_of(&self, member: &NodeId) -> HolderDuty {
+    pub(crate) fn duty_of(&self, member: &NodeId) -> HolderDuty {
         if !self.view.nodes.contains_key(member) {
             HolderDuty::None
         } else if self.is_warm(member) {
@@ -108,7 +176,7 @@ impl HolderMap {
     }
 
     /// Whether a member is a server in front of cold storage.
-    pub(super) fn is_warm(&self, member: &NodeId) -> bool {
+    pub(crate) fn is_warm(&self, member: &NodeId) -> bool {
         !self.cold.is_empty() && self.servers.contains(member) && !self.is_cold(member)
     }
 
@@ -141,15 +209,7 @@ impl HolderMap {
     }
 
     pub(crate) fn is_in(&self, member: &NodeId, zone: &str) -> bool {
-        self.view
-            .nodes
-            .get(member)
-            .is_some_and(|it| it.zone == zone)
-    }
-
-    pub(crate) fn reaches_zone(&self, zone: &str) -> bool {
-        let mut members = self.view.nodes.keys();
-        members.any(|it| self.is_in(it, zone) && !self.is_away(it))
+        self.zone_of(member) == Some(zone)
     }
 
     /// Returns the zones that should hold a content, each with its members in `ranked`.
@@ -168,10 +228,9 @@ impl HolderMap {
             .collect()
     }
 
-    /// Returns the members on which a content of the node `me` is safe.
-    pub(crate) const fn safe_places(&self, me: NodeId) -> SafePlaces<'_> {
-        let servers = &self.safe;
-        SafePlaces { me, servers }
+    /// Whether a member is a safe place. In a mesh without servers, each member is one for the others.
+    pub(crate) fn takes_deliveries(&self, member: &NodeId) -> bool {
+        !self.relies_on_servers(member)
     }
 
     /// Whether the mesh has servers, and this member is neither a server nor cold.
@@ -209,24 +268,41 @@ impl HolderMap {
 
         // A server or a cold member that returns lacks the contents that were written meanwhile.
         let mut returned = self.away.difference(&later.away);
-        if !has_same_seats || returned.any(|it| self.ranks_first(it)) {
+        let mut voided = self
+            .stores
+            .iter()
+            .filter(|it| !later.stores.contains_key(it.0));
+        let has_lost_store = voided.any(|it| self.view.nodes.contains_key(it.1));
+
+        if !has_same_seats
+            || has_lost_store
+            || self.ignores_folders != later.ignores_folders
+            || returned.any(|it| self.ranks_first(it))
+        {
             MapChange::Seats
-        } else if self == later {
+        } else if self.full == later.full && self.away == later.away {
             MapChange::None
         } else {
             MapChange::States
         }
     }
 
-    /// Whether any other member offers room.
+    /// Whether any other member offers room, or may do so soon.
     pub(crate) fn has_others(&self, me: &NodeId) -> bool {
-        self.view.nodes.keys().any(|member| member != me)
+        let offering = self.view.nodes.keys().chain(self.absent.keys());
+        offering.chain(&self.unrecorded).any(|member| member != me)
     }
 
     /// Whether any other member offers room and is reachable.
     pub(crate) fn reaches_others(&self, me: &NodeId) -> bool {
         let mut members = self.view.nodes.keys();
         members.any(|member| member != me && !self.is_away(member))
+    }
+
+    /// Whether a safe place for the contents of the node `me` is reachable.
+    pub(crate) fn reaches_safe_place(&self, me: &NodeId) -> bool {
+        let mut members = self.view.nodes.keys();
+        members.any(|it| it != me && !self.is_away(it) && self.takes_deliveries(it))
     }
 
     pub(crate) fn is_away(&self, member: &NodeId) -> bool {
@@ -255,14 +331,6 @@ impl HolderMap {
             }
         }
         ranked
-    }
-
-    /// Whether a member should hold a content, if the usual number of members do.
-    pub(crate) fn selects(&self, member: NodeId, id: ContentId) -> bool {
-        let copies = self.copies();
-        let all = self.shortlist(id, copies);
-        let mut selected = all.iter().take(copies).chain(self.spacious(&all, copies));
-        selected.any(|selected| *selected == member)
     }
 
     /// Returns the first members for a content, until they include the spare ones, a member with room
@@ -340,8 +408,6 @@ mod tests {
             let ranked = map.ranked(id, 1);
             assert_eq!(ranked.len(), 3);
             held[usize::from(ranked[0].as_bytes()[0])] += 1;
-            let selected = map.ranked(id, COPIES)[..COPIES].to_vec();
-            assert!(selected.iter().all(|member| map.selects(*member, id)));
         }
         assert!(held[3] > 550 && held[1] > 100 && held[2] > 100, "{held:?}");
         assert_eq!(held[4], 0);
@@ -364,7 +430,6 @@ mod tests {
             let ranked = after.ranked(id, COPIES);
             assert_eq!(ranked[..COPIES], before.ranked(id, COPIES)[..COPIES]);
             assert!(spacious.iter().all(|member| ranked.contains(member)));
-            assert!(spacious.iter().all(|member| after.selects(*member, id)));
         }
     }
 
