@@ -67,7 +67,7 @@ it is offline, is being backfilled, or runs a release before 0.5.0";
 
 pub(super) fn run(door: &NodeClient, args: &RewindArgs) -> Result<(), Failure> {
     let place = synced_path::locate(door, &args.path)?;
-    synced_folder::send_edits(door, &place, Instant::now() + SETTLES_WITHIN)?;
+    synced_folder::send_edits(door, &place.folder, Instant::now() + SETTLES_WITHIN)?;
 
     // The scan may have found deletions that wait for a confirmation. The mesh still has these files.
     let place = synced_path::locate(door, &args.path)?;
@@ -99,7 +99,7 @@ pub(super) fn run(door: &NodeClient, args: &RewindArgs) -> Result<(), Failure> {
     if unconfirmed > 0 {
         undo_deletions(door, &place)?;
     }
-    synced_folder::send_edits(door, &place, Instant::now() + SETTLES_WITHIN)?;
+    synced_folder::send_edits(door, &place.folder, Instant::now() + SETTLES_WITHIN)?;
 
     // A time in whole seconds would lie before the latest edits, so the way back has milliseconds.
     let before = humantime::format_rfc3339_millis(begun.max(UNIX_EPOCH));

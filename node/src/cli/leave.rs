@@ -1,7 +1,7 @@
 //! `meshwork leave`: removes this node from its mesh for good.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use indicatif::HumanBytes;
@@ -14,7 +14,7 @@ use super::api_path::ApiPath;
 use super::client::{NodeClient, WithJson};
 use super::exit::{Exit, Failure, INTERRUPTED};
 use super::signals::Signals;
-use super::{confirm, output, span};
+use super::{confirm, output, span, synced_folder};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -54,6 +54,7 @@ pub(super) enum Heirs {
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const COLD_PATIENCE: Duration = Duration::from_hours(24);
+const UNSENT: &str = "bring it in sync, as `meshwork folder status` advises, or end its sync with `meshwork folder stop`";
 const STAYS: &str = "start or add a machine with room, such as by `meshwork join --cold`, and repeat this command, perhaps with a longer --patience. --accept-loss leaves without these files";
 
 pub(crate) fn run(folder: &Path, args: &LeaveArgs) -> Result<(), Failure> {
@@ -79,6 +80,14 @@ pub(crate) fn run(folder: &Path, args: &LeaveArgs) -> Result<(), Failure> {
         Heirs::None => Duration::ZERO,
         Heirs::Some | Heirs::Away => args.patience.unwrap_or(usual),
     };
+    if heirs != Heirs::None
+        && !args.accept_loss
+        && let Some(folder) = synced_folder::find_unsent(&door, Instant::now() + patience)?
+    {
+        let message = format!("a synced folder may have files that no other member has: {folder}");
+        return Err(Failure::new(Exit::Refused, message).hint(UNSENT));
+    }
+
     if heirs == Heirs::Some {
         output::person("handing data over to other members; Ctrl-C cancels");
     }

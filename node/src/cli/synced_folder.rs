@@ -187,7 +187,11 @@ fn sync(door: &NodeClient, args: &FolderSyncArgs) -> Result<(), Failure> {
         "only": args.only,
         "without": args.without,
     });
+    let before = folders(door)?;
     let synced: FolderStatus = door.post("folders", &new)?;
+    if let Some(before) = before.iter().find(|it| it.folder == synced.folder) {
+        warn_of_ended_options(before, &synced);
+    }
     for subfolder in args.only.iter().chain(&args.without) {
         warn_if_unknown(door, &synced, subfolder);
     }
@@ -200,6 +204,22 @@ fn sync(door: &NodeClient, args: &FolderSyncArgs) -> Result<(), Failure> {
             ));
             Ok(())
         }
+    }
+}
+
+/// Each `folder sync` states all options, which a user who adds one may not expect.
+fn warn_of_ended_options(before: &FolderStatus, now: &FolderStatus) {
+    let lacks = |old: &[String], new: &[String]| old.iter().any(|it| !new.contains(it));
+    let ended = [
+        ("--on-demand", before.on_demand && !now.on_demand),
+        ("--only", !before.only.is_empty() && now.only.is_empty()),
+        ("--without", lacks(&before.without, &now.without)),
+    ];
+
+    for (option, _) in ended.iter().filter(|it| it.1) {
+        output::note(format_args!(
+            "# the earlier {option} has ended, so further files arrive: to keep it, repeat the command with it"
+        ));
     }
 }
 
@@ -259,12 +279,12 @@ fn show(door: &NodeClient, args: &FolderFilesArgs, change: &str) -> Result<(), F
 /// Scans a folder, and waits until it agrees with its node, or until a time.
 pub(super) fn send_edits(
     door: &NodeClient,
-    place: &SyncedPath,
+    folder: &FolderStatus,
     until: Instant,
 ) -> Result<(), Failure> {
-    scan(door, &place.folder)?;
+    scan(door, folder)?;
     let is_working =
-        |it: &FolderStatus| it.folder == place.folder.folder && it.state == SyncState::Working;
+        |it: &FolderStatus| it.folder == folder.folder && it.state == SyncState::Working;
     while Instant::now() < until && folders(door)?.iter().any(|it| is_working(it)) {
         sleep(LOOK_EVERY);
     }
@@ -344,16 +364,42 @@ pub(super) fn settle(
     }
     let mut line = None;
     loop {
-        let busy =
-            concerned()?.find(|it| matches!(it.state, SyncState::Working | SyncState::Waiting));
-        let Some(folder) = busy.as_ref().filter(|_| Instant::now() < until) else {
-            return Ok(busy.map(|folder| summary(&folder)));
+        let all = Vec::from_iter(concerned()?);
+        let busy = all
+            .iter()
+            .find(|it| matches!(it.state, SyncState::Working | SyncState::Waiting));
+        let Some(folder) = busy.filter(|_| Instant::now() < until) else {
+            for folder in all
+                .iter()
+                .filter(|it| it.state == SyncState::Synced && it.problem_count > 0)
+            {
+                output::note(format_args!("# not included: {}", summary(folder)));
+            }
+            return Ok(busy.map(|folder| summary(folder)));
         };
         let line = line.get_or_insert_with(|| progress::of_bytes(0));
         line.set_message(summary(folder));
         progress::set_left(line, folder.left_bytes + folder.undelivered_bytes);
         sleep(LOOK_EVERY);
     }
+}
+
+/// Sends the edits of all folders to their node. Describes a folder that still has unsent files at a time.
+pub(super) fn find_unsent(door: &NodeClient, until: Instant) -> Result<Option<String>, Failure> {
+    for folder in folders(door)?
+        .iter()
+        .filter(|it| it.state != SyncState::Paused)
+    {
+        send_edits(door, folder, until)?;
+    }
+
+    let is_sent = |it: &FolderStatus| {
+        matches!(it.state, SyncState::Synced | SyncState::Waiting) && it.problem_count == 0
+    };
+    Ok(folders(door)?
+        .iter()
+        .find(|it| !is_sent(it))
+        .map(|it| summary(it)))
 }
 
 fn folders(door: &NodeClient) -> Result<Vec<WithJson<FolderStatus>>, Failure> {

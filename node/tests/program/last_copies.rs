@@ -47,6 +47,7 @@ fn a_paused_or_missing_folder_is_no_copy() {
     until_copies("copies: too few, on cellar");
     desk.site.ok(&["sync", "--wait", "1m"]);
     assert!(!holds(&desk.site, &film));
+    desk.site.refuses(&["leave", "--yes"], 6, "paused");
     desk.folder("resume");
     until_copies("ann (synced folder)");
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use meshwork_sync::Key;
+use meshwork_sync::{Key, Level};
 
 use super::loss::FileLoss;
 use super::{Departure, Mesh};
@@ -86,7 +86,15 @@ impl Mesh {
     async fn name_left(&self, left: LeftContents) -> FileLoss {
         let mut names = Vec::new();
         for id in left.known.iter().take(NAMED_MAX) {
-            let files = self.known_files(&id.root).await;
+            let mut files = self.known_files(&id.root).await;
+            if files.is_empty() {
+                files.extend(
+                    self.referring_files(&id.root, Level::Local)
+                        .await
+                        .into_iter()
+                        .flatten(),
+                );
+            }
             names.extend(files.first().map(Key::to_string));
         }
 
