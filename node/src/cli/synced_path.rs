@@ -83,8 +83,8 @@ pub(super) fn text(path: &Path) -> Result<&str, Failure> {
     })
 }
 
-#[cfg(test)]
 #[cfg(unix)]
+#[cfg(test)]
 mod tests {
     use super::*;
 

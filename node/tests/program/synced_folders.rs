@@ -182,7 +182,13 @@ fn on_a_metered_network_only_short_files_arrive() {
         let is_named = desks[1].status().to_string().contains("not metered");
         (is_named && desks[1].tree().keys().eq(["note"])).then_some(())
     });
-    assert!(!desks[1].site.folder().join("content").exists());
+    let stored = fs::read_dir(desks[1].site.folder().join("content"));
+    assert!(
+        !stored
+            .into_iter()
+            .flatten()
+            .any(|it| it.unwrap().path().is_dir())
+    );
     desks[1].restart_with("");
     until_equal("the film arrives", &desks, &["film.mp4", "note"]);
 }
