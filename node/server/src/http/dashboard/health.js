@@ -116,9 +116,11 @@ function absence(member) {
   const { name, state, for_seconds: seconds, replaced_by: heir, holds_up: held } = member;
   if (state === 'suspect') return { level: 'warn', text: `${name} does not answer.` };
   const text = `${name} has been offline for ${span(seconds)}.`;
-  const waits = `${text} ${many(held, 'partition')} wait for it.`;
-  if (held && seconds < GONE_SECONDS) return { level: 'warn', text: waits };
-  if (held) return { level: 'warn', text: `${waits} If it is gone for good, remove it.`, cure: removal(member) };
+  if (held) {
+    const waits = `${text} ${many(held, 'partition')} wait for it.`;
+    if (seconds < GONE_SECONDS) return { level: 'warn', text: waits };
+    return { level: 'warn', text: `${waits} If it is gone for good, remove it.`, cure: removal(member) };
+  }
   const kept = heir ? `${heir} has taken over its data.` : lag(member) ? `This node keeps ${lag(member)} for it.` : 'It gets all changes when it returns.';
   return { level: 'note', text: `${text} ${kept}`, away: name };
 }
