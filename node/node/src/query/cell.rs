@@ -36,8 +36,7 @@ impl Cell {
     /// SQLite would round it.
     pub(crate) fn of_json(json: Cow<'_, str>) -> Self {
         let text = json.trim();
-        let is_number = text.starts_with(|first: char| first == '-' || first.is_ascii_digit());
-        if !is_number {
+        if !is_number(text) {
             return Self::Json(json.into_owned());
         }
         if let Ok(integer) = text.parse() {
@@ -73,17 +72,7 @@ impl Cell {
             Json::Null => Self::Null,
             Json::Bool(is_true) => Self::Integer(i64::from(*is_true)),
             Json::String(text) => Self::Text(text.clone()),
-            Json::Number(_) => {
-                let number = Self::of_json(json.to_string().into());
-                match &number {
-                    Self::Json(digits) => Self::Text(digits.clone()),
-                    Self::Null
-                    | Self::Integer(_)
-                    | Self::Real(_)
-                    | Self::Text(_)
-                    | Self::Bytes(_) => number,
-                }
-            }
+            Json::Number(_) => Self::number_parameter(&json.to_string()),
             Json::Array(_) => Self::Text(json.to_string()),
             Json::Object(fields) => {
                 let encoded = fields.get("base64").filter(|_| fields.len() == 1);
@@ -91,6 +80,25 @@ impl Cell {
                 bytes.map_or_else(|| Self::Text(json.to_string()), Self::Bytes)
             }
         }
+    }
+
+    /// Returns the parameter for a text in JSON. A parsed number could have lost digits.
+    ///
+    /// # Errors
+    /// The text has half of a surrogate pair, or is too deep.
+    pub fn raw_parameter(json: &RawValue) -> Result<Self, serde_json::Error> {
+        if is_number(json.get()) {
+            return Ok(Self::number_parameter(json.get()));
+        }
+        serde_json::from_str(json.get()).map(|json| Self::parameter(&json))
+    }
+
+    fn number_parameter(digits: &str) -> Self {
+        let number = Self::of_json(digits.into());
+        if let Self::Json(digits) = number {
+            return Self::Text(digits);
+        }
+        number
     }
 
     /// Returns the value for SQLite.
@@ -123,6 +131,10 @@ pub enum CellContent {
     Json,
 }
 
+fn is_number(json: &str) -> bool {
+    json.starts_with(|first: char| first == '-' || first.is_ascii_digit())
+}
+
 /// Whether a text is valid JSON.
 pub(super) fn is_json(text: &str) -> bool {
     serde_json::from_str::<IgnoredAny>(text).is_ok()
@@ -139,6 +151,9 @@ impl Serialize for ShownCell<'_> {
         match self.0 {
             Cell::Null => serializer.serialize_none(),
             Cell::Integer(integer) => serializer.serialize_i64(*integer),
+            // JSON has no infinite number, and null would stand for a missing value.
+            Cell::Real(f64::INFINITY) => serializer.serialize_str("Infinity"),
+            Cell::Real(f64::NEG_INFINITY) => serializer.serialize_str("-Infinity"),
             Cell::Real(real) => serializer.serialize_f64(*real),
             Cell::Text(text) => serializer.serialize_str(text),
             Cell::Bytes(bytes) => {
@@ -174,6 +189,8 @@ mod tests {
             "99999999999999999999999",
         ] {
             assert_eq!(shown(&Cell::of_json(text.into())), text);
+            let parameter = Cell::raw_parameter(serde_json::from_str(text).unwrap());
+            assert_eq!(shown(&parameter.unwrap()).trim_matches('"'), text);
         }
         assert_eq!(Cell::of_json("12".into()), Cell::Integer(12));
         assert_eq!(Cell::of_json(" 1.5".into()), Cell::Real(1.5));
@@ -186,6 +203,7 @@ mod tests {
         assert_eq!(shown(&Cell::Bytes(vec![0xff])), r#"{"base64":"/w=="}"#);
         assert_eq!(shown(&Cell::Json(r#"{"a":[1]}"#.into())), r#"{"a":[1]}"#);
         assert_eq!(shown(&Cell::Text(r#"{"a":1}"#.into())), r#""{\"a\":1}""#);
+        assert_eq!(shown(&Cell::Real(f64::MAX * -2.0)), r#""-Infinity""#);
         let bytes = Cell::parameter(&json!({"base64": "/w=="}));
         assert_eq!(bytes, Cell::Bytes(vec![0xff]));
         assert_eq!(Cell::parameter(&json!(true)), Cell::Integer(1));

@@ -1,6 +1,9 @@
 //! Reads valid JSON without building its value, so that neither its depth nor half of a surrogate
 //! pair is an error.
 
+use std::borrow::Cow;
+use std::ops::Range;
+
 use serde_bytes::ByteBuf;
 
 /// Returns each string with its quotes, after the signs before it. The last string is empty.
@@ -43,6 +46,97 @@ pub(super) fn add_texts(json: &str, ignored: &[&str], texts: &mut String) {
         {
             texts.push_str(&String::from_utf8_lossy(&text));
             texts.push('\n');
+        }
+    }
+}
+
+/// Removes each field that a later one in the same object repeats. SQLite would read the first of them,
+/// whereas updates and the clients' parsers read the last.
+pub(super) fn without_repeated_fields(json: Cow<'_, str>) -> Cow<'_, str> {
+    let mut repeated = repeated_fields(&json);
+    if repeated.is_empty() {
+        return json;
+    }
+    repeated.sort_by_key(|it| it.start);
+
+    let mut kept = String::new();
+    let mut from = 0;
+    for field in repeated {
+        // A field within a removed one has no range to keep before it.
+        kept.extend(json.get(from..field.start));
+        from = from.max(field.end);
+    }
+    kept.extend(json.get(from..));
+    kept.into()
+}
+
+/// Returns the range of each such field, from its name to the next name in its object.
+fn repeated_fields(json: &str) -> Vec<Range<usize>> {
+    let mut repeated = Vec::new();
+    // The fields of all open objects, and the number of fields before each of these objects.
+    let mut fields: Vec<(Cow<'_, [u8]>, Range<usize>)> = Vec::new();
+    let mut open: Vec<usize> = Vec::new();
+    let mut last_string = ("", 0);
+
+    let mut at = 0;
+    for (signs, string) in parts(json) {
+        if signs.trim_start().starts_with(':') {
+            let (name, start) = last_string;
+            let siblings = fields.get_mut(open.last().copied().unwrap_or_default()..);
+            if let Some((_, before)) = siblings.and_then(<[_]>::last_mut) {
+                before.end = start;
+            }
+            fields.push((unescaped(name), start..start));
+        }
+
+        for sign in signs.bytes() {
+            if sign == b'{' {
+                open.push(fields.len());
+            } else if sign == b'}' {
+                let first = open.pop().unwrap_or_default();
+                let closed = fields.get_mut(first..).unwrap_or_default();
+                closed.sort_by(|one, other| one.0.cmp(&other.0));
+
+                let pairs = closed.array_windows().filter(|[one, next]| one.0 == next.0);
+                repeated.extend(pairs.map(|[one, _]| one.1.clone()));
+                fields.truncate(first);
+            }
+        }
+
+        last_string = (string, at + signs.len());
+        at += signs.len() + string.len();
+    }
+    repeated
+}
+
+fn unescaped(string: &str) -> Cow<'_, [u8]> {
+    match string.strip_circumfix('"', '"') {
+        Some(plain) if !plain.contains('\\') => plain.as_bytes().into(),
+        Some(_) | None => {
+            let bytes = serde_json::from_str::<ByteBuf>(string).unwrap_or_default();
+            bytes.into_vec().into()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_last_of_repeated_fields_stays() {
+        for (json, wanted) in [
+            (r#"{"a":1,"b":"a:{","a":2}"#, r#"{"b":"a:{","a":2}"#),
+            (r#"{"a" : 1, "\u0061" :2,"a":3 }"#, r#"{"a":3 }"#),
+            (
+                r#"{"a":{"b":1,"b":2},"a":[{"c":{},"c":1e999}]}"#,
+                r#"{"a":[{"c":1e999}]}"#,
+            ),
+            (r#"[{"a":{"a":"a"},"b":{"a":1}},{"a":"a"}]"#, ""),
+            (r#""{\"a\":1,\"a\":2}""#, ""),
+        ] {
+            let wanted = if wanted.is_empty() { json } else { wanted };
+            assert_eq!(without_repeated_fields(json.into()), wanted);
         }
     }
 }

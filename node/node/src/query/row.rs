@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 
 use super::cell::{Cell, is_json};
 use super::definition::ViewDefinition;
-use super::json_text::{add_texts, is_deeper};
+use super::json_text::{add_texts, is_deeper, without_repeated_fields};
 
 /// The content of a row, apart from the name of its key.
 #[derive(Clone, Debug, PartialEq)]
@@ -167,7 +167,7 @@ impl<'a> ShownKind<'a> {
 
         // Editors on Windows save JSON with a byte-order mark.
         match Some(text.trim_start_matches('\u{feff}')).filter(|text| is_json(text)) {
-            Some(text) => Cow::Owned(text.to_owned()),
+            Some(text) => without_repeated_fields(text.to_owned().into()),
             None => Cow::Borrowed(json),
         }
     }

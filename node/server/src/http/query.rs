@@ -13,7 +13,7 @@ use meshwork_node::internals::query::{
 use meshwork_node::{QueryError, SetView, ViewDefinition};
 use meshwork_sync::{Grant, Right};
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::value::RawValue;
 
 use super::answer::{taken_by, until_sent};
 use super::events::{event, feed, place};
@@ -35,7 +35,8 @@ pub(super) struct AskedRows {
     sql: String,
     /// The values for the question marks in the query. Bytes are written as `{"base64": "…"}`.
     #[serde(default)]
-    parameters: Vec<Value>,
+    #[cfg_attr(test, schemars(with = "Vec<serde_json::Value>"))]
+    parameters: Vec<Box<RawValue>>,
     /// How long the query may run, and how long it may wait for the view.
     #[cfg_attr(test, schemars(range(max = 60_000), extend("default" = 10_000)))]
     timeout_ms: Option<u64>,
@@ -105,7 +106,7 @@ pub(super) async fn live(
     Parameters(asked): Parameters<LiveParameters>,
 ) -> Result<Response, DoorFailure> {
     let place = place(&door)?;
-    let parameters: Vec<Value> = match &asked.parameters {
+    let parameters: Vec<Box<RawValue>> = match &asked.parameters {
         Some(parameters) => serde_json::from_str(parameters).map_err(|error| {
             let message = format!("`parameters` is no array in JSON: {error}");
             DoorFailure::bad("bad_query", message)
@@ -201,10 +202,17 @@ fn query(access: &Access, asked: AskedRows) -> Result<ViewQuery, DoorFailure> {
         }
         (Err(refused), Access::Everything | Access::Nobody(_)) => return Err(refused.into()),
     };
+
+    let parameters = asked.parameters.iter().map(|it| Cell::raw_parameter(it));
+    let parameters = parameters
+        .collect::<Result<Vec<Cell>, _>>()
+        .map_err(|error| {
+            DoorFailure::bad("bad_json", format!("a parameter is not valid: {error}"))
+        })?;
     Ok(ViewQuery {
         namespace: asked.namespace,
         sql: asked.sql,
-        parameters: asked.parameters.iter().map(Cell::parameter).collect(),
+        parameters,
         timeout: timeout(asked.timeout_ms)?.unwrap_or(TIMEOUT),
         scope: QueryScope {
             client: access.client().to_owned(),
