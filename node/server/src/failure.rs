@@ -537,7 +537,9 @@ impl From<RemoveError> for DoorFailure {
             RemoveError::Alive => Self::conflict("alive", error),
             RemoveError::Myself => Self::conflict("myself", error),
             RemoveError::Stays => Self::conflict("stays", error),
-            RemoveError::LastCopies { .. } => Self::conflict("last_copies", error),
+            RemoveError::LastCopies { .. } | RemoveError::UnknownCopies => {
+                Self::conflict("last_copies", error)
+            }
             RemoveError::Going => Self::late("going", error),
             RemoveError::NotAllowed => Self::not_allowed(error),
             RemoveError::Full => Self::full("too_many", error),

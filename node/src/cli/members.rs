@@ -280,7 +280,7 @@ fn remove_members(door: &NodeClient, args: &RemoveArgs) -> Result<(), Failure> {
         "force": args.force,
         "at_once": true,
         // The consent covers no loss that the preview has not shown.
-        "accept_loss": lost_files.is_some(),
+        "accepted_loss": lost_files,
         "patience_s": args.patience.as_secs(),
     });
     let path = ApiPath::from("members/remove").patient(args.patience + PREVIEW_WITHIN);

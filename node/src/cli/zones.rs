@@ -112,8 +112,8 @@ pub(super) fn remove(
         if consent == Consent::Open {
             confirm::ask("Remove these members for good? To come back, each needs a new ticket.")?;
         }
-        let accept_loss = removed.lost_files.is_some();
-        removed = door.post(ROUTE, &json!({"zones": zones, "accept_loss": accept_loss}))?;
+        let body = json!({"zones": zones, "accepted_loss": removed.lost_files});
+        removed = door.post(ROUTE, &body)?;
     }
     let (until, loss) = (Instant::now() + VOTERS_REPORT_WITHIN, &mut removed.loss);
     while loss.loses_majority

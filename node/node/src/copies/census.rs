@@ -88,6 +88,7 @@ pub async fn copy_totals(mesh: &Mesh) -> Option<CopyTotals> {
 }
 
 /// Returns the files that the mesh would lose with some members, or `None` if it would lose none.
+/// A limited member and a stopped node also return `None`, because they can remove no member.
 pub async fn loss_without(mesh: &Mesh, gone: BTreeSet<NodeId>) -> Option<FileLoss> {
     let census = Box::pin(Census::take(mesh, &gone, PREVIEWED_WITHIN)).await?;
     let mut loss = FileLoss {

@@ -14,8 +14,8 @@ impl Mesh {
     ///
     /// # Errors
     /// [`RemoveError`], with [`RemoveError::Alive`] if the member is alive, and with
-    /// [`RemoveError::LastCopies`] if it has the only copy of some files. Nothing has changed then.
-    /// [`shut_out_member`](Self::shut_out_member) accepts such a loss.
+    /// [`RemoveError::LastCopies`] or [`RemoveError::UnknownCopies`] if it has, or may have, the only
+    /// copy of some files. Nothing has changed then. [`shut_out_member`](Self::shut_out_member) accepts such a loss.
     pub async fn remove_member(&self, id: NodeId) -> Result<(), RequestError<RemoveError>> {
         self.check_last_copies(id).await?;
         self.remove(id, None).await
@@ -31,12 +31,12 @@ impl Mesh {
             return Ok(());
         }
 
-        match loss_without(self, [id].into())
-            .await
-            .map(|it| it.files + it.versions)
-        {
-            Some(files @ 1..) => Err(RemoveError::LastCopies { files }),
-            Some(0) | None => Ok(()),
-        }
+        let Some(loss) = loss_without(self, [id].into()).await else {
+            return Ok(());
+        };
+        Err(match loss.files + loss.versions {
+            0 => RemoveError::UnknownCopies,
+            files => RemoveError::LastCopies { files },
+        })
     }
 }

@@ -49,6 +49,9 @@ pub enum RemoveError {
         /// The number of files and earlier versions.
         files: u64,
     },
+    /// No up-to-date replica has reported where the files are. Nothing changed.
+    #[error("the member may have the only copy of some files: start it, and let it leave")]
+    UnknownCopies,
 }
 
 impl From<ShutOutMember> for RemoveError {

@@ -19,6 +19,16 @@ pub struct FileLoss {
     pub uncounted_partitions: usize,
 }
 
+impl FileLoss {
+    /// Whether a user's consent to an earlier preview does not cover this loss.
+    #[must_use]
+    pub const fn exceeds(&self, shown: &Self) -> bool {
+        self.files > shown.files
+            || self.versions > shown.versions
+            || self.uncounted_partitions > 0 && shown.uncounted_partitions == 0
+    }
+}
+
 impl fmt::Display for FileLoss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let counted = |count: u64, noun: &str| match count {
@@ -60,5 +70,26 @@ impl fmt::Display for FileLoss {
             )?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_consent_covers_no_further_file_version_or_doubt() {
+        let loss = |files, versions, uncounted_partitions| FileLoss {
+            files,
+            versions,
+            uncounted_partitions,
+            names: Vec::new(),
+        };
+        let shown = loss(2, 1, 0);
+
+        assert!(!shown.exceeds(&shown) && !loss(1, 0, 0).exceeds(&shown));
+        for grown in [loss(3, 0, 0), loss(0, 2, 0), loss(0, 0, 1)] {
+            assert!(grown.exceeds(&shown), "{grown:?}");
+        }
     }
 }

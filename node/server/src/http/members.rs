@@ -86,6 +86,8 @@ pub(super) struct MemberRemoval {
     /// Removes the member even if no other one is known to have some files.
     #[serde(default)]
     accept_loss: bool,
+    /// Does the same, unless the loss has grown beyond these `lost_files` of a dry run.
+    accepted_loss: Option<FileLoss>,
     /// Only reports the losses.
     #[serde(default)]
     dry_run: bool,
@@ -136,10 +138,12 @@ pub(super) async fn remove(
         None
     };
 
+    if !wanted.dry_run && !wanted.accept_loss {
+        check_loss(lost_files.as_ref(), wanted.accepted_loss)?;
+    }
+
     if wanted.dry_run {
         // Nothing changes.
-    } else if let Some(loss) = lost_files.as_ref().filter(|_| !wanted.accept_loss) {
-        return Err(refuse_loss(loss));
     } else if wanted.force {
         let patience = Duration::from_secs(wanted.patience_s);
         match door.mesh.dismiss_member(id, patience).await {
@@ -162,11 +166,14 @@ pub(super) async fn remove(
     }))
 }
 
-fn refuse_loss(loss: &FileLoss) -> DoorFailure {
+fn check_loss(loss: Option<&FileLoss>, accepted: Option<FileLoss>) -> Result<(), DoorFailure> {
+    let Some(loss) = loss.filter(|it| it.exceeds(&accepted.unwrap_or_default())) else {
+        return Ok(());
+    };
     let message = format!(
         "{loss}. To save them, start the machine and run `meshwork leave` there. `meshwork members remove`, or `accept_loss`, accepts the loss"
     );
-    DoorFailure::conflict("last_copies", message)
+    Err(DoorFailure::conflict("last_copies", message))
 }
 
 /// Zones to remove.
@@ -182,6 +189,8 @@ pub(super) struct ZoneRemoval {
     /// Removes the members even if no other one is known to have some files.
     #[serde(default)]
     accept_loss: bool,
+    /// Does the same, unless the loss has grown beyond these `lost_files` of a dry run.
+    accepted_loss: Option<FileLoss>,
 }
 
 pub(super) async fn remove_zones(
@@ -202,8 +211,8 @@ pub(super) async fn remove_zones(
     }
 
     if !wanted.dry_run {
-        if let Some(lost) = lost_files.as_ref().filter(|_| !wanted.accept_loss) {
-            return Err(refuse_loss(lost));
+        if !wanted.accept_loss {
+            check_loss(lost_files.as_ref(), wanted.accepted_loss)?;
         }
         let removed = meshwork_node::internals::admin::remove_zones(&door.mesh, wanted.zones).await;
         removed.ok_or_else(DoorFailure::stopped)??;
