@@ -96,7 +96,7 @@ pub(crate) struct GroupSums {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum SourceStanding {
     Mirror,
-    /// A complete replica without contact to a majority.
+    /// A replica without contact to a majority, which has all writes of the connected replicas.
     Isolated,
     Current,
 }

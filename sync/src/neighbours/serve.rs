@@ -93,10 +93,25 @@ pub(super) fn answer(
 
 fn standing(partition: Partition, node: &LocalNode) -> SourceStanding {
     match node.quality(partition) {
+        CopyQuality::Incomplete if awaits_only_sleepers(partition, node) => {
+            SourceStanding::Isolated
+        }
         CopyQuality::Incomplete => SourceStanding::Mirror,
         CopyQuality::Isolated => SourceStanding::Isolated,
         CopyQuality::Current => SourceStanding::Current,
     }
+}
+
+/// Whether a copy from a snapshot has the writes of all connected replicas. A user's wait for a server
+/// must not last until a sleeping laptop lets that copy count.
+fn awaits_only_sleepers(partition: Partition, node: &LocalNode) -> bool {
+    let is_asleep = |peer: &NodeId| !node.io.is_connected(peer);
+    node.holdings.is_doubted(partition)
+        && node
+            .holdings
+            .uncompared_with(partition)
+            .iter()
+            .all(is_asleep)
 }
 
 /// The stamp of a complete replica's seen writes, or 0 if it has collected no tombstones.
@@ -155,6 +170,8 @@ fn list(
     let (seen, covers_all) = match standing {
         _ if !is_intact => Default::default(),
         SourceStanding::Mirror => (cache.seen.of(prefix, partition), false),
+        // A key that such a copy lacks may be lost instead of deleted.
+        SourceStanding::Isolated if !node.holdings.is_whole(partition) => Default::default(),
         SourceStanding::Isolated | SourceStanding::Current => {
             seen_by_replica(prefix, partition, node)
         }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_crdt::CausalContext;
-use meshwork_dht::Partition;
 use meshwork_membership::{NodeId, State};
 use meshwork_protocol::Node;
 use meshwork_protocol::internals::{disk_wait, silent_members, stalled_members};
@@ -130,7 +129,7 @@ pub async fn undelivered_keys(mesh: &Mesh, prefix: Prefix) -> Option<Undelivered
             // After a restart, a complete mirror still lacks the latest changes.
             true => {
                 !node.replication().mirrors_behind().contains_key(&mirror)
-                    || shares_all_with_server(node)
+                    || can_rely_on_server(node, me)
             }
             false => may_others_sleep(node, me),
         };
@@ -276,11 +275,11 @@ pub fn user_of(mesh: &Mesh) -> Option<&str> {
     mesh.user.as_deref()
 }
 
-/// Whether a comparison with the only server brings all of its keys here. No quorum confirms a mirror
+/// Whether the comparisons with the only server bring all of its keys here. No quorum confirms a mirror
 /// while a laptop sleeps and the server recovers from a snapshot.
-fn shares_all_with_server(node: &Node) -> bool {
-    node.placement().servers().len() == 1
-        && Partition::all().all(|it| node.replication().is_whole(it))
+fn can_rely_on_server(node: &Node, me: NodeId) -> bool {
+    let mut held = node.placement().held_by(me).iter();
+    node.placement().servers().len() == 1 && held.all(|it| node.replication().is_whole(it))
 }
 
 /// Whether this node is current while no other member is reachable: it is alone, or a server.
