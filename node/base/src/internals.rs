@@ -6,6 +6,7 @@ use std::path::Path;
 use meshwork_sync::Key;
 
 pub use crate::admission::mesh_key::MeshKey;
+pub use crate::piece_buffer::piece_buffer;
 pub use crate::platform::shared_flush::SharedFlush;
 pub use crate::platform::shell::{ShellArgument, shell_word};
 pub use crate::platform::sockets::limit_unsent;

@@ -9,6 +9,7 @@ pub mod byte_size;
 #[doc(hidden)]
 pub mod internals;
 pub mod locked;
+mod piece_buffer;
 pub mod platform;
 pub mod retry;
 pub mod splitmix;

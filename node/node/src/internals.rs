@@ -69,10 +69,12 @@ pub mod event_log {
 }
 
 pub mod files {
+    pub use crate::copies::uses::DELETED_PLACEHOLDERS;
     pub use crate::files::entry::{FileEntry, FileRule, FoundFile, NewVersion, files_in};
     pub use crate::files::info::time_of;
     pub use crate::files::paths::{content_type_of, is_of_desktop};
     pub use crate::files::permission::may_write_value;
+    pub use crate::files::purge_notes::PurgeTimes;
     pub use crate::files::references::{HeldReferences, is_file_cut_off, new_reference};
     pub use crate::files::rewind::{
         FileRewind, RewindFinding, history_period, restore_past, rewind_of,

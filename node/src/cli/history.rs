@@ -306,8 +306,7 @@ fn purge(door: &NodeClient, key: &Key, args: &HistoryArgs) -> Result<(), Failure
         ))?;
     }
     output::note(format_args!(
-        "# if this is a file of a synced folder, the trash on each machine still has it. `meshwork erase {}` removes it there, too",
-        meshwork::internals::shell_word(key)
+        "# synced folders delete them from their trashes within an hour, or at `meshwork folder status --wait 1m`. If a member is limited, use `meshwork erase`"
     ));
     if silent.0.is_empty() {
         return Ok(());

@@ -100,7 +100,7 @@ pub(crate) struct FolderSyncArgs {
     /// The space for files with content; those unused for longest become placeholders
     #[arg(long, requires = "on_demand", value_name = "SIZE")]
     quota: Option<ByteSize>,
-    /// Leave all other subfolders out on this machine; can be repeated
+    /// Leave all other subfolders out on this machine, or all with `.`; can be repeated
     #[arg(long, value_name = "SUBFOLDER")]
     only: Vec<String>,
     /// Leave this subfolder out on this machine; its files stay in the mesh; can be repeated
@@ -192,9 +192,7 @@ fn sync(door: &NodeClient, args: &FolderSyncArgs) -> Result<(), Failure> {
     if let Some(before) = before.iter().find(|it| it.folder == synced.folder) {
         warn_of_ended_options(before, &synced);
     }
-    for subfolder in args.only.iter().chain(&args.without) {
-        warn_if_unknown(door, &synced, subfolder);
-    }
+    warn_of_unknown_choices(door, &synced);
 
     match args.patience.wait {
         Some(wait) => wait_for(door, &synced.folder, wait),
@@ -223,7 +221,13 @@ fn warn_of_ended_options(before: &FolderStatus, now: &FolderStatus) {
     }
 }
 
-/// Warns of a subfolder that may be mistyped. A user may also choose one that does not exist yet.
+/// Warns of subfolders that may be mistyped or renamed. A user may also choose one before it exists.
+fn warn_of_unknown_choices(door: &NodeClient, folder: &FolderStatus) {
+    for subfolder in folder.only.iter().chain(&folder.without) {
+        warn_if_unknown(door, folder, subfolder);
+    }
+}
+
 fn warn_if_unknown(door: &NodeClient, folder: &FolderStatus, subfolder: &str) {
     let name = subfolder.trim_start_matches("./").trim_end_matches('/');
     let prefix = format!("{}{name}/", folder.target);
@@ -236,7 +240,7 @@ fn warn_if_unknown(door: &NodeClient, folder: &FolderStatus, subfolder: &str) {
 
     if lacks_files && !Path::new(&folder.folder).join(name).is_dir() {
         output::note(format_args!(
-            "# there is no subfolder {name} in {} yet",
+            "# there is no subfolder {name} in {}: if it has another name, repeat `meshwork folder sync` with that",
             folder.target
         ));
     }
@@ -312,6 +316,10 @@ fn status(door: &NodeClient, args: &FolderStatusArgs) -> Result<(), Failure> {
             return Err(Failure::new(Exit::NotFound, message).hint("see `meshwork folder ls`"));
         }
     }
+    for folder in &folders {
+        warn_of_unknown_choices(door, folder);
+    }
+
     if let Some(wait) = args.patience.wait {
         for folder in &folders {
             scan(door, folder)?;
@@ -605,7 +613,7 @@ fn advice_after_wait(folder: &FolderStatus) -> &'static str {
     match folder.state {
         SyncState::Paused => "continue the sync with `meshwork folder resume`",
         SyncState::Waiting | SyncState::Working if is_delivering => {
-            "the sync continues in the background. If it makes no progress, check the free room of the server in `meshwork status`. Raise its `room`, or delete files. The contents of deleted placeholders stay until `meshwork files rm -r TARGET/.meshwork/placeholders/`"
+            "the sync continues in the background. If it makes no progress, check the free room of the server in `meshwork status`. Raise its `room`, or delete files"
         }
         SyncState::Asking | SyncState::Failed => "see `meshwork folder status`",
         SyncState::Synced | SyncState::Working | SyncState::Waiting => {

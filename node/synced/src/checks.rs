@@ -1,7 +1,8 @@
 //! Decides when a folder checks the copies of its files.
 //!
 //! A key proves nothing about its content. All files are checked when the folder opens, when the holders
-//! of contents have changed, when a user waits for the folder, and once an hour.
+//! of contents have changed, when a user waits for the folder, and once an hour. Such a check also
+//! takes purged versions out of the trash.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,7 +82,8 @@ impl ContentChecks {
         }
 
         self.has_news = false;
-        let slots: Vec<FolderPath> = if self.all_at <= now {
+        let is_whole = self.all_at <= now;
+        let slots: Vec<FolderPath> = if is_whole {
             self.all_at = now + CHECK_EVERY;
             let long = state
                 .records
@@ -95,7 +97,7 @@ impl ContentChecks {
         drop(state);
 
         let opening = self.opening.take();
-        if slots.is_empty() {
+        if slots.is_empty() && !is_whole {
             return;
         }
         let folder = Arc::clone(folder);
@@ -105,6 +107,10 @@ impl ContentChecks {
                 folder.check_and_repair(batch);
             }
             drop(opening);
+
+            if is_whole && let Err(error) = folder.follow_purges() {
+                tracing::debug!(%error, "purged files leave the trash of a folder later");
+            }
         });
     }
 }

@@ -10,6 +10,7 @@ use std::io::{self, Read, Write};
 
 use meshwork_base::platform::{Beneath, is_absent};
 use meshwork_folder::{FolderAge, FolderPath};
+use meshwork_node::internals::files::DELETED_PLACEHOLDERS;
 use serde::{Deserialize, Serialize};
 
 use super::problem::FolderFailure;
@@ -152,10 +153,8 @@ pub(super) fn probe(name: &str) -> FolderPath {
 
 /// The name in the mesh that keeps the content of a placeholder after it has left the folder.
 pub(super) fn kept_content(hash: &[u8; 32]) -> FolderPath {
-    fixed(&format!(
-        "{CONTROL}/placeholders/{}",
-        blake3::Hash::from(*hash)
-    ))
+    let hash = blake3::Hash::from(*hash);
+    fixed(&format!("{DELETED_PLACEHOLDERS}{hash}"))
 }
 
 /// The folder for files on their way.

@@ -1,15 +1,18 @@
 //! Erased files leave a folder like deleted ones, even if they were edited, and then leave its trash.
 //!
 //! A file that the mesh has never had stays, because it may be the only copy of other data.
+//! The purge of a history takes only the earlier versions of its file out of the trash.
 
+use std::io;
 use std::sync::Arc;
 
 use meshwork_folder::{FolderPath, Removal, Step};
 use meshwork_node::internals::admin::erasures;
+use meshwork_node::internals::files::PurgeTimes;
 use meshwork_sync::{ErasureState, Erasures};
 
-use super::off_runtime;
 use super::open::OpenFolder;
+use super::{off_runtime, trash};
 
 /// The erasures, as a folder knows them.
 #[derive(Clone, Debug, Default)]
@@ -24,6 +27,28 @@ impl OpenFolder {
     pub(super) fn is_erased(&self, path: &FolderPath) -> bool {
         let erasures = self.runtime.block_on(erasures(&self.mesh));
         erasures.is_some_and(|it| FolderErasure::new(it).covers(self, path))
+    }
+
+    /// Deletes the versions in the trash that are older than a purge of their history. This blocks.
+    pub(super) fn follow_purges(&self) -> io::Result<()> {
+        if trash::is_empty(&self.folder)? {
+            return Ok(());
+        }
+        let read = PurgeTimes::read(&self.mesh, &self.target.namespace);
+        let Some(times) = self.runtime.block_on(self.stop.run_until_cancelled(read)) else {
+            return Ok(());
+        };
+        let times = times.map_err(io::Error::other)?;
+        if times.is_empty() {
+            return Ok(());
+        }
+
+        self.trash.purge(&self.folder, |path, existed_ms| {
+            let name = [&self.target.name, path.as_bytes()].concat();
+            times
+                .of(&name)
+                .is_some_and(|purged_ms| existed_ms <= purged_ms)
+        })
     }
 }
 
@@ -62,7 +87,7 @@ impl FolderErasure {
             folder.check()?;
             Ok(folder
                 .trash
-                .purge(&folder.folder, |path| known.covers(&folder, path))?)
+                .purge(&folder.folder, |path, _| known.covers(&folder, path))?)
         });
         match purged.await {
             Ok(()) => self.is_due = false,

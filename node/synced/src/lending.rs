@@ -234,6 +234,17 @@ impl OpenFolder {
         })
     }
 
+    /// Lets the node repair the copies of files that may leave this folder.
+    pub(super) fn review_copies<'a>(&self, files: impl IntoIterator<Item = &'a AgreedFile>) {
+        let Ok(contents) = self.contents() else {
+            return;
+        };
+        let is_copy = |it: &&AgreedFile| it.form == FileForm::Whole && is_lendable(&it.content);
+        for file in files.into_iter().filter(is_copy) {
+            contents.review(id_of(&file.content));
+        }
+    }
+
     /// Opens the partial file of a content, or returns `None` if it has to pass through the store.
     /// Fails if the file cannot [fit](check_fit).
     pub(super) async fn open_partial(

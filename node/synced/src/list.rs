@@ -9,6 +9,7 @@ use meshwork_folder::{FolderPath, Subfolders};
 use meshwork_store::encryption::DataFiles;
 use serde::{Deserialize, Serialize};
 
+use super::control;
 use super::problem::FolderFailure;
 
 /// A folder in the list.
@@ -41,8 +42,13 @@ impl ListedFolder {
             FolderPath::new(path.as_bytes())
                 .map_err(|_invalid| FolderFailure::NoSubfolder(text.clone()))
         };
+        // `.` chooses only the files at the top. The hidden folder stands for it, since it is never synced.
+        let parse_only = |text: &String| match text.trim_end_matches('/') {
+            "." => Ok(control::staging()),
+            _ => parse(text),
+        };
         Ok(Subfolders {
-            only: self.only.iter().map(parse).collect::<Result<_, _>>()?,
+            only: self.only.iter().map(parse_only).collect::<Result<_, _>>()?,
             without: self.without.iter().map(parse).collect::<Result<_, _>>()?,
         })
     }

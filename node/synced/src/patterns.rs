@@ -10,7 +10,9 @@ use std::sync::Arc;
 
 use meshwork_base::platform::{EntryType, flush_file, is_absent};
 use meshwork_base::text::{DecodeText, decode_text};
-use meshwork_folder::{EntryKind, FolderPath, IGNORE_BYTES_MAX, IGNORE_FILE, IgnoreRules, Step};
+use meshwork_folder::{
+    EntryKind, FolderPath, IGNORE_BYTES_MAX, IGNORE_FILE, IgnoreRules, Step, Subfolders,
+};
 
 use super::control::is_control;
 use super::open::OpenFolder;
@@ -205,7 +207,7 @@ impl OpenFolder {
         let folder = self.folder.path().display();
         tracing::info!(
             %folder, file = %kept,
-            "another machine has removed ignore patterns, which still apply here: delete this file to sync the files that they name"
+            "ignore patterns have left a directory, and still apply here: delete this file to sync the files that they name"
         );
         Ok(())
     }
@@ -213,7 +215,9 @@ impl OpenFolder {
     /// Whether any entry below a directory is ignored only because of these patterns.
     fn hides_files(&self, directory: Option<&FolderPath>, text: &str) -> io::Result<bool> {
         let [with, without] = [text, ""].map(|text| {
-            let mut rules = IgnoreRules::clone(&self.ignore_rules());
+            // The patterns also have to outlast a subfolder that is left out.
+            let rules = IgnoreRules::clone(&self.ignore_rules());
+            let mut rules = rules.with_subfolders(Subfolders::default());
             rules.set(directory, text);
             rules
         });

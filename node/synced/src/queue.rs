@@ -159,9 +159,12 @@ impl StepQueue {
                 FLUSHED_TOGETHER_FROM.. => FLUSHED_STEPS,
                 left => FETCHED_STEPS_MAX.min(left.div_ceil(4)),
             };
-            let is_fetch =
-                |due: &&DueStep| matches!(due.step, Step::Show(_)) && suits_batch(&due.step);
-            let count = self.medium.iter().take(most).take_while(is_fetch).count();
+            // Few files are read faster side by side.
+            let joins = |due: &&DueStep| {
+                (most == FLUSHED_STEPS || matches!(due.step, Step::Show(_)))
+                    && suits_batch(&due.step)
+            };
+            let count = self.medium.iter().take(most).take_while(joins).count();
             (StepSize::Medium, self.medium.drain(..count.max(1)))
         } else {
             let first = self.quick.iter().take(self.batch_steps);

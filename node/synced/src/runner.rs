@@ -23,7 +23,6 @@ use tokio::time::{Instant, sleep_until};
 use super::batch::{EndedBatch, EndedStep, run_batch};
 use super::busy_files::BusyFiles;
 use super::checks::ContentChecks;
-use super::content::id_of;
 use super::control::is_control;
 use super::copies::PossibleRenames;
 use super::deletions::UserDeletions;
@@ -31,7 +30,6 @@ use super::erasure::FolderErasure;
 use super::follow::MeshFollower;
 use super::hidden_moves::STRAY;
 use super::hints::ChangeHints;
-use super::lending::is_lendable;
 use super::open::OpenFolder;
 use super::planning::Planning;
 use super::problem::{FolderFailure, NO_HOLDER, SyncFailure};
@@ -527,10 +525,7 @@ impl FolderRunner {
                 .deleted
                 .iter()
                 .filter_map(|it| state.records.agreed.get(&rules.slot(it)));
-            if let Ok(contents) = self.folder.contents() {
-                let long = known.filter(|it| is_lendable(&it.content));
-                long.for_each(|it| contents.review(id_of(&it.content)));
-            }
+            self.folder.review_copies(known);
         }
         // Only a plan ends a join or a restore.
         let is_judging = state.past.age != FolderAge::Current && state.old_files.is_empty();

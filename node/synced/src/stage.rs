@@ -41,7 +41,7 @@ pub(super) struct StagedFile {
     is_settled: bool,
     pub(super) private: PrivateParts,
     /// Keeps the content available to the node until the file has its place.
-    _lent: Option<Arc<LentContent>>,
+    lent: Option<Arc<LentContent>>,
 }
 
 /// A file in the hidden folder. It is removed with this value, unless it has got its place.
@@ -104,7 +104,13 @@ impl OpenFolder {
         );
         let flush = FileFlush::begin(&self.folder, new.len());
         let staged = self.wait_all(new.iter().map(|new| self.stage_one(new, &flush)));
+        let is_bulk = matches!(flush, FileFlush::Together(_));
         let now_ns = flush.end().and_then(|()| disk_time(&self.lock));
+
+        // A large import would displace all other files from the page cache.
+        let received = staged.iter().flatten().filter_map(|it| it.lent.as_ref());
+        received.filter(|_| is_bulk).for_each(|it| it.leave_cache());
+
         let now_ns = now_ns.map_err(SyncFailure::from);
         let durable = staged.into_iter().map(|staged| {
             let mut staged = staged?;
@@ -192,7 +198,7 @@ impl OpenFolder {
             modified_ns: entry.modified_ns,
             is_settled: false,
             private,
-            _lent: partial.map(|it| Arc::clone(&it.lent)),
+            lent: partial.map(|it| Arc::clone(&it.lent)),
         })
     }
 
@@ -243,7 +249,7 @@ impl OpenFolder {
             modified_ns: entry.modified_ns,
             is_settled: false,
             private,
-            _lent: None,
+            lent: None,
         }))
     }
 

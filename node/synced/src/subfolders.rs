@@ -6,9 +6,7 @@ use meshwork_folder::{
     AgreedFile, Content, DiskFile, FileForm, FolderHost, Removal, Step, carry_out,
 };
 
-use super::content::id_of;
 use super::hidden_moves::STRAY;
-use super::lending::is_lendable;
 use super::open::OpenFolder;
 use super::problem::SyncFailure;
 
@@ -26,11 +24,7 @@ impl OpenFolder {
         };
 
         // Other members store all missing copies at once.
-        if let Ok(contents) = self.contents() {
-            let long = files.iter().filter(|it| is_lendable(&it.content));
-            let whole = long.filter(|it| it.form == FileForm::Whole);
-            whole.for_each(|it| contents.review(id_of(&it.content)));
-        }
+        self.review_copies(&files);
 
         // The markers of directories come last, because only an empty directory is removed.
         let (markers, files): (Vec<AgreedFile>, Vec<AgreedFile>) = files

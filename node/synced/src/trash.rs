@@ -52,6 +52,7 @@ pub struct TrashedFile {
     pub bytes: u64,
     /// The number among the files that had the same path on this day.
     number: usize,
+    existed_ms: u64,
     place: FolderPath,
 }
 
@@ -202,15 +203,16 @@ impl TrashSpace {
         }
     }
 
-    /// Deletes all versions of the files that had an erased path.
+    /// Deletes the files for which a function holds. It gets the path that a file had, and a time in
+    /// milliseconds since 1970 at which the file existed already.
     pub(super) fn purge(
         &self,
         folder: &Beneath,
-        is_erased: impl Fn(&FolderPath) -> bool,
+        is_purged: impl Fn(&FolderPath, u64) -> bool,
     ) -> io::Result<()> {
         let _turn = self.trimmed.write();
         for file in list(folder)? {
-            if mesh_path(&file.path).is_some_and(|path| is_erased(&path)) {
+            if mesh_path(&file.path).is_some_and(|path| is_purged(&path, file.existed_ms)) {
                 folder.remove_file(&file.place)?;
                 folder.remove_empty_parents(&file.place, |it| *it == control::trash());
             }
@@ -291,6 +293,10 @@ pub(super) fn expire(folder: &Beneath) -> io::Result<()> {
     Ok(())
 }
 
+pub(super) fn is_empty(folder: &Beneath) -> io::Result<bool> {
+    Ok(days(folder)?.is_empty())
+}
+
 fn list(folder: &Beneath) -> io::Result<Vec<TrashedFile>> {
     let mut found = Vec::new();
     for (name, day) in days(folder)? {
@@ -305,6 +311,8 @@ fn list(folder: &Beneath) -> io::Result<Vec<TrashedFile>> {
                     folders.push(place);
                     continue;
                 }
+                // A date may lie in the future. The move to the trash has set the change time.
+                let existed_ns = entry.modified_ns.min(entry.changed_ns);
                 let path = place.as_bytes().get(begin.as_bytes().len() + 1..);
                 found.push(TrashedFile {
                     path: path
@@ -313,6 +321,7 @@ fn list(folder: &Beneath) -> io::Result<Vec<TrashedFile>> {
                     day: day.0.clone(),
                     bytes: entry.bytes,
                     number: day.1,
+                    existed_ms: u64::try_from(existed_ns / 1_000_000).unwrap_or_default(),
                     place,
                 });
             }

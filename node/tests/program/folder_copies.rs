@@ -196,6 +196,21 @@ fn a_subfolder_that_is_left_out_leaves_only_this_disk() {
         &desks,
         &["films/long", "films/new", "films/short", "notes/a"],
     );
+
+    // Ignored files stay on the disk, and do not count as unsent.
+    desks[1].sh("echo .env >films/.meshignore");
+    desks[1].wait();
+    desks[1].sh("echo secret >films/.env");
+    choose(&["--only", "."]);
+    assert_eq!(desks[1].sh("ls; ls films"), "films\n");
+    choose(&["--only", "notes"]);
+    desks[0].sh("mv notes letters");
+    eventually("the status names the renamed subfolder", || {
+        let notes = desks[1].site.run(&["folder", "status"]).stderr;
+        String::from_utf8_lossy(&notes)
+            .contains("no subfolder notes")
+            .then_some(())
+    });
 }
 
 #[test]

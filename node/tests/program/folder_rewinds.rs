@@ -230,3 +230,37 @@ fn a_new_laptop_asks_about_files_that_are_older_than_the_history() {
         });
     }
 }
+
+#[test]
+fn a_purge_takes_only_the_earlier_versions_of_its_file_out_of_each_trash() {
+    let ann = Desk::new(Site::founded("ann"), &[]);
+    let bob = Desk::new(Site::joined("bob", &ann.site.invite()), &[]);
+    let trash = || bob.sh("cat .meshwork/trash/*/* | sort | tr -d '\\n'");
+    for (script, wanted) in [
+        ("echo secret >letter; echo a >other", "secret\n"),
+        ("echo public >letter; echo b >other", "public\n"),
+    ] {
+        ann.change(script);
+        eventually("the files arrive", || {
+            (text(&bob, "letter") == wanted).then_some(())
+        });
+    }
+    bob.wait();
+    assert_eq!(trash(), "asecret");
+
+    ann.site
+        .ok(&["history", "photos/album/letter", "--purge", "--yes"]);
+    eventually("the secret leaves the trash", || {
+        bob.wait();
+        (trash() == "a").then_some(())
+    });
+
+    for version in ["later\n", "last\n"] {
+        ann.change(&format!("printf '{version}' >letter"));
+        eventually("the edit arrives", || {
+            (text(&bob, "letter") == version).then_some(())
+        });
+    }
+    bob.wait();
+    assert!(trash().starts_with("alater"), "{}", trash());
+}

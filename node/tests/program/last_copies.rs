@@ -106,12 +106,17 @@ fn no_wait_depends_on_a_sleeping_laptop_after_the_server_returns_from_a_snapshot
     let mut server = server();
     let desk = Desk::new(Site::joined("ann", &server.invite()), &[]);
     let mut sleeper = Site::joined("bob", &server.invite());
-    sleeper.ok(&["sync", "--wait", "1m"]);
+    // With a fourth member, the laptop only mirrors some partitions.
+    let other = Site::joined("cyd", &server.invite());
+    for site in [&sleeper, &other] {
+        site.ok(&["sync", "--wait", "1m"]);
+    }
     let snapshot = server.root.path().join("snapshot");
     server.stop();
     copy_folder(&server.folder(), &snapshot);
     server.up();
     let film = add_film(&desk);
+    desk.sh("for n in $(seq 20); do echo $n >note$n; done");
     desk.wait();
 
     sleeper.stop();
@@ -122,4 +127,42 @@ fn no_wait_depends_on_a_sleeping_laptop_after_the_server_returns_from_a_snapshot
 
     desk.wait();
     assert!(holds(&server, &film));
+    let names = server.ok(&["ls", "--level", "local", "photos/album/note"]);
+    assert_eq!(names.lines().count(), 20);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_deleted_placeholder_yields_its_room_on_a_full_server() {
+    let mut server = server();
+    server.stop();
+    let settings = server.folder().join("settings.toml");
+    let chosen = fs::read_to_string(&settings).unwrap();
+    fs::write(
+        settings,
+        format!("room = \"128MiB\"\nfiles_cache = \"0\"\n{chosen}"),
+    )
+    .unwrap();
+    server.up();
+
+    let desk = Desk::new(Site::joined("ann", &server.invite()), &["--on-demand"]);
+    let add = |name: &str, bytes: usize| {
+        desk.sh(&format!(
+            "head -c {bytes} /dev/zero >../new; touch -t 202001010000 ../new; mv ../new {name}"
+        ));
+        desk.wait();
+    };
+    add("film", 70_000_000);
+    desk.folder("free");
+    desk.until_only("the file is freed", "film.meshwork");
+    desk.sh("rm film.meshwork");
+    desk.wait();
+    server.shows(&["files", "ls", "photos/"], ".meshwork/placeholders/");
+
+    add("new", 71_000_000);
+    eventually("the deleted content and its name go", || {
+        let names = server.ok(&["files", "ls", "photos/"]);
+        let is_named = names.contains("placeholders");
+        (!is_named && !holds(&server, &vec![0; 70_000_000])).then_some(())
+    });
 }

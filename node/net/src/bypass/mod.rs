@@ -20,6 +20,7 @@ use bytes::Bytes;
 use futures::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use libp2p::Stream;
 use libp2p::swarm::ConnectionId;
+use meshwork_base::internals::piece_buffer;
 use meshwork_base::locked::Locked;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, timeout};
@@ -77,7 +78,11 @@ impl BypassOutbox {
     pub(crate) async fn send(&self, tag: u64, frame: &[u8]) -> io::Result<()> {
         let bytes = u32::try_from(frame.len()).map_err(io::Error::other)?;
         let place = self.0.reserve().await.map_err(io::Error::other)?;
-        place.send([&bytes.to_le_bytes()[..], &tag.to_le_bytes(), frame].concat());
+
+        let parts = [&bytes.to_le_bytes()[..], &tag.to_le_bytes(), frame];
+        let mut whole = piece_buffer(parts.iter().map(|it| it.len()).sum());
+        parts.iter().for_each(|it| whole.extend_from_slice(it));
+        place.send(whole);
         Ok(())
     }
 
@@ -181,7 +186,8 @@ impl BypassTask {
             if bytes > self.shared.limits.frame_bytes_max {
                 return Err(io::ErrorKind::InvalidData.into());
             }
-            let mut frame = vec![0; bytes as usize];
+            let mut frame = piece_buffer(bytes as usize);
+            frame.resize(bytes as usize, 0);
             let mut rest = frame.as_mut_slice();
             while !rest.is_empty() {
                 let count = wire.read(rest).await?;

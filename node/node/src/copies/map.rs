@@ -30,6 +30,8 @@ pub struct HolderMap {
     stores: BTreeMap<u64, NodeId>,
     /// The members that may have copies without a location.
     unrecorded: BTreeSet<NodeId>,
+    /// The reachable members that offer no room, such as those that are leaving the mesh.
+    unseated: BTreeSet<NodeId>,
     /// The members that have been down for so long that others replace them, with their zones.
     absent: BTreeMap<NodeId, String>,
     /// Whether a member of an earlier release would take a file in a synced folder for a missing copy.
@@ -115,6 +117,14 @@ impl HolderMap {
 
     pub(crate) fn with_absent(self, absent: BTreeMap<NodeId, String>) -> Self {
         Self { absent, ..self }
+    }
+
+    pub(crate) fn with_unseated(self, unseated: BTreeSet<NodeId>) -> Self {
+        Self { unseated, ..self }
+    }
+
+    pub(crate) fn is_unseated(&self, member: &NodeId) -> bool {
+        self.unseated.contains(member)
     }
 
     pub(crate) fn ignoring_folders(self) -> Self {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use meshwork_crdt::CausalContext;
+use meshwork_crdt::{CausalContext, Op};
 use meshwork_protocol::Node;
 use meshwork_protocol::internals::content_copies;
 use meshwork_sync::Level;
@@ -16,7 +16,7 @@ use crate::transfer::record::{ContentRecord, CopyLocation};
 pub(crate) struct RecordClass {
     locations: BTreeSet<CopyLocation>,
     pub(crate) namespaces: BTreeSet<String>,
-    is_current: bool,
+    pub(crate) is_current: bool,
 }
 
 /// A change of the locations of a content.
@@ -31,8 +31,7 @@ pub struct LocationChange {
 impl RecordClass {
     pub(crate) fn of(uses: &[ContentUse]) -> Self {
         let files = uses.iter().filter_map(ContentUse::file);
-        let is_current =
-            |it: &ContentUse| matches!(it, ContentUse::Present(_) | ContentUse::Unknown);
+        let is_current = |it: &ContentUse| it.location().is_none() && !it.is_of_history();
 
         Self {
             locations: uses.iter().filter_map(ContentUse::location).collect(),
@@ -106,11 +105,17 @@ pub(crate) async fn read_record(mesh: &Mesh, root: [u8; 32]) -> Option<ContentRe
 pub async fn change_locations(mesh: &Mesh, root: &[u8; 32], change: LocationChange) -> bool {
     let mut removed = Vec::from_iter(change.removed.into_iter().map(ContentUse::Location));
     if change.ends_history {
-        let uses = read_uses(mesh, root, Level::Any).await.unwrap_or_default();
-        removed.extend(
-            uses.into_iter()
-                .filter(|it| matches!(it, ContentUse::Past(..))),
-        );
+        let mut uses = read_uses(mesh, root, Level::Any).await.unwrap_or_default();
+        uses.retain(ContentUse::is_of_history);
+
+        // A backup would miss the content of a hidden name that stays.
+        let files = uses.iter().filter_map(ContentUse::file);
+        for file in files.filter(|it| it.is_deleted_placeholder()) {
+            if let Err(error) = mesh.write(&file.key, Op::Delete, Options::default()).await {
+                tracing::debug!(%error, "the name of a deleted placeholder stays without its content");
+            }
+        }
+        removed.extend(uses);
     }
 
     let added = Vec::from_iter(change.added.map(ContentUse::Location));

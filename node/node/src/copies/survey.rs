@@ -70,7 +70,11 @@ impl HolderSurvey {
         let unrecorded = offers.iter().filter(is_unrecorded).map(|it| it.id);
         let unrecorded = unrecorded.chain(self.room.starting.iter().copied());
 
+        let is_unseated = |it: &&RoomOffer| weight_of(it.room) == 0 && it.down_for.is_none();
+        let unseated = offers.iter().filter(is_unseated).map(|it| it.id);
+
         let map = HolderMap::new(seats)
+            .with_unseated(unseated.collect())
             .with_servers(self.room.servers.clone())
             .with_cold(self.tiers.cold.keys().copied().collect())
             .with_zones(self.zones.clone())

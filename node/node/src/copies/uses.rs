@@ -12,6 +12,9 @@ use crate::transfer::record::{CopyKind, CopyLocation};
 /// The namespace with the references to each content.
 pub(crate) const CONTENT: &str = "meshwork.content";
 
+/// The hidden names in a synced folder that keep the contents of its deleted placeholders.
+pub const DELETED_PLACEHOLDERS: &str = ".meshwork/placeholders/";
+
 /// The file to which a reference belongs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReferringFile {
@@ -91,6 +94,16 @@ pub(crate) fn uses_in(references: &Object) -> Vec<ContentUse> {
         .collect()
 }
 
+impl ReferringFile {
+    pub(crate) fn is_deleted_placeholder(&self) -> bool {
+        let name = std::str::from_utf8(self.key.name()).unwrap_or_default();
+        let parts = name.rsplit_once(DELETED_PLACEHOLDERS);
+        parts.is_some_and(|(above, hash)| {
+            (above.is_empty() || above.ends_with('/')) && blake3::Hash::from_hex(hash).is_ok()
+        })
+    }
+}
+
 impl ContentUse {
     pub(crate) fn present(file: &Key, id: ReferenceId) -> Self {
         let key = file.clone();
@@ -100,6 +113,15 @@ impl ContentUse {
     pub(crate) fn past(file: &Key, id: ReferenceId, at_ms: u64) -> Self {
         let key = file.clone();
         Self::Past(ReferringFile { id, key }, at_ms)
+    }
+
+    /// Whether this is the reference of a deleted file or an earlier version.
+    pub(crate) fn is_of_history(&self) -> bool {
+        match self {
+            Self::Past(..) => true,
+            Self::Present(file) => file.is_deleted_placeholder(),
+            Self::Location(_) | Self::Unknown => false,
+        }
     }
 
     /// Returns the file of the reference, unless a later release has written it.

@@ -13,6 +13,7 @@ pub(crate) mod info;
 mod past_contents;
 pub(crate) mod paths;
 pub(crate) mod permission;
+pub(crate) mod purge_notes;
 mod reader;
 pub(crate) mod references;
 pub(crate) mod rewind;

@@ -143,7 +143,7 @@ impl Mesh {
         }
 
         tracing::debug!(%key, "the past of a file yields its room");
-        let purged = self.purge_history(key, timeout).await;
+        let purged = self.drop_history(key, timeout).await;
         purged.is_ok_and(|it| it.purged > 0)
     }
 

@@ -59,12 +59,9 @@ use meshwork_base::internals::tasks::spawn;
 use service::HolderService;
 pub(crate) use space::FileSpace;
 use tasks::HolderTools;
-use tokio::sync::Semaphore;
 
 use crate::admin::erasures::follow_erasures;
 use crate::mesh::Mesh;
-
-const LOOKS_MAX: usize = 4;
 
 /// Looks after the contents of a node until it stops.
 pub(crate) fn start(mesh: &Mesh, space: FileSpace) {
@@ -78,7 +75,6 @@ pub(crate) fn start(mesh: &Mesh, space: FileSpace) {
         mesh: mesh.downgrade(),
         contents,
         mirrored: Arc::default(),
-        looks: Arc::new(Semaphore::new(LOOKS_MAX)),
     };
     spawn(uploads::end_uploads(tools.clone(), follow_erasures(mesh)));
     spawn(verify::verify_all(tools.clone()));

@@ -169,12 +169,12 @@ fn is_disk_short(mesh: &Mesh) -> bool {
 
 /// Whether a quorum shows that only the history needs a content.
 async fn is_only_past(mesh: &Mesh, uses: &[ContentUse]) -> bool {
-    let is_past = |it: &ContentUse| matches!(it, ContentUse::Past(..) | ContentUse::Location(_));
-    if !uses.iter().all(is_past) {
+    if RecordClass::of(uses).is_current {
         return false;
     }
 
-    for file in uses.iter().filter_map(ContentUse::file) {
+    let files = uses.iter().filter_map(ContentUse::file);
+    for file in files.filter(|it| !it.is_deleted_placeholder()) {
         if state_of(mesh, file, Level::Quorum).await != ReferredFile::Gone {
             return false;
         }

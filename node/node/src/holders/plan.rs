@@ -310,7 +310,7 @@ impl HolderPlan {
         let mut inquiry = KeepInquiry::new(number, self.me, id, care, &self.map);
 
         if self.is_leaving {
-            inquiry.demand_answers();
+            inquiry.demand_answers(&self.map);
         }
 
         // A cached copy counts only if this node can turn it into a kept one.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use meshwork_base::locked::Locked;
-use meshwork_base::platform::blocking;
+use meshwork_base::platform::{blocking, briefly};
 use meshwork_crdt::ReplicaId;
 use meshwork_membership::NodeId;
 use meshwork_protocol::MemberRoom;
@@ -14,7 +14,7 @@ use meshwork_protocol::internals::survey_tiers;
 use meshwork_store::content::{ContentId, ListedContent};
 use meshwork_store::file_value::{FileReference, FileValue};
 use meshwork_sync::{Key, MemberTier, Right};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use super::need::{
@@ -99,8 +99,6 @@ pub(super) struct HolderTools {
     pub(super) contents: Contents,
     /// The namespaces that this node has mirrored since its start, because it is cold storage.
     pub(super) mirrored: Arc<Locked<BTreeSet<String>>>,
-    /// Limits the threads that look for own copies, because each thread keeps memory of its own.
-    pub(super) looks: Arc<Semaphore>,
 }
 
 /// The longest time for which a fetch waits for a synced folder, and the interval of its looks.
@@ -175,9 +173,8 @@ impl HolderTools {
             need = need.with_owed_reference();
         }
 
-        let _turn = self.looks.acquire().await;
         let contents = self.contents.clone();
-        let own = blocking(move || {
+        let own = briefly(move || {
             let mut own = own_copies(&contents, id);
             if !own.is_stored() && !matches!(contents.store().find(id), Ok(None)) {
                 own.held = HeldPart::Part;

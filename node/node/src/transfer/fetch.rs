@@ -271,10 +271,17 @@ impl Fetch {
         self.tasks.shutdown().await;
         // Parts that are not flushed would be fetched again after a crash.
         let content = Arc::clone(&self.content);
-        if let Ok(Err(error)) = spawn_blocking(move || content.flush()).await {
+        if !self.is_left_to_folder()
+            && let Ok(Err(error)) = spawn_blocking(move || content.flush()).await
+        {
             tracing::warn!(%error, "a part of a content was not made durable");
         }
         self.report_size();
+    }
+
+    /// Whether a synced folder flushes the content, together with its other new files.
+    fn is_left_to_folder(&self) -> bool {
+        !self.content.is_in_store() && self.content.has_all()
     }
 
     fn report_size(&self) {
@@ -556,7 +563,7 @@ impl Fetch {
         let is_due = self.unflushed >= FLUSH_GROUPS
             || self.flushed_at.elapsed() >= FLUSH_AFTER
             || self.plan.is_done();
-        if self.unflushed == 0 || !is_due || !self.flushes.is_empty() {
+        if self.unflushed == 0 || !is_due || !self.flushes.is_empty() || self.is_left_to_folder() {
             return;
         }
         (self.unflushed, self.flushed_at) = (0, Instant::now());

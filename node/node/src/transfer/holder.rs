@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use meshwork_base::internals::tasks::spawn_blocking;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use meshwork_base::platform::briefly;
 use meshwork_membership::NodeId;
 use meshwork_net::internals::allow_bypass;
 use meshwork_net::{ContentReceiver, ContentSender, ContentStream};
@@ -17,7 +19,6 @@ use meshwork_store::content::{
 };
 use meshwork_sync::Key;
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::links::{FetchCredit, HolderLink};
@@ -38,6 +39,7 @@ pub(super) struct HolderTask {
 }
 
 pub(super) type AskedPart = (ContentPart, FetchCredit);
+type AddedPart = BoxFuture<'static, io::Result<Result<HolderEvent, HolderEnd>>>;
 
 /// A report about a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -217,8 +219,15 @@ impl HolderTask {
         if let ContentPart::Page(page) = part {
             // An earlier fetch may have stored the page.
             let content = Arc::clone(&self.content);
-            let is_here = spawn_blocking(move || content.read_page(page).is_some()).await;
-            if is_here.unwrap_or_default() {
+            let stored = if content.is_in_store() {
+                briefly(move || content.read_page(page))
+                    .await
+                    .ok()
+                    .flatten()
+            } else {
+                content.read_page(page)
+            };
+            if stored.is_some() {
                 let is_told = self.tell(HolderEvent::Page(page)).await;
                 return is_told.then_some(()).ok_or(HolderEnd::Gone);
             }
@@ -230,22 +239,18 @@ impl HolderTask {
     }
 
     /// Begins to verify and store the next part of the first request.
-    fn add(
-        &self,
-        frame: &Bytes,
-        asked: &mut VecDeque<AskedPart>,
-    ) -> Result<JoinHandle<Result<HolderEvent, HolderEnd>>, HolderEnd> {
+    fn add(&self, frame: &Bytes, asked: &mut VecDeque<AskedPart>) -> Result<AddedPart, HolderEnd> {
         let answer = ContentAnswer::decode(frame).map_err(|_malformed| HolderEnd::Wrong)?;
         let (first, mut credit) = asked.pop_front().ok_or(HolderEnd::Wrong)?;
         let content = Arc::clone(&self.content);
         Ok(match (answer, first) {
-            (ContentAnswer::Lacks, _) => spawn_blocking(|| Ok(HolderEvent::Lacks)),
+            (ContentAnswer::Lacks, _) => async { Ok(Ok(HolderEvent::Lacks)) }.boxed(),
             (ContentAnswer::Page(bytes), ContentPart::Page(page)) => {
                 let bytes = bytes.into_owned();
-                spawn_blocking(move || {
+                Box::pin(briefly(move || {
                     content.add_page(page, &bytes)?;
                     Ok(HolderEvent::Page(page))
-                })
+                }))
             }
             (ContentAnswer::Groups(bytes), ContentPart::Groups { first, count }) => {
                 let groups = first..first + count.min(PIECE_GROUPS);
@@ -262,10 +267,10 @@ impl HolderTask {
                     std::borrow::Cow::Borrowed(bytes) => frame.slice_ref(bytes),
                     std::borrow::Cow::Owned(bytes) => bytes.into(),
                 };
-                spawn_blocking(move || {
+                Box::pin(briefly(move || {
                     content.add_groups(groups.start, &bytes)?;
                     Ok(HolderEvent::Groups(groups))
-                })
+                }))
             }
             (
                 ContentAnswer::Held(_)
@@ -295,13 +300,9 @@ impl HolderTask {
 }
 
 /// Waits until a part is stored. Dropping the future loses nothing.
-async fn ended(
-    adding: &mut Option<JoinHandle<Result<HolderEvent, HolderEnd>>>,
-) -> Result<HolderEvent, HolderEnd> {
+async fn ended(adding: &mut Option<AddedPart>) -> Result<HolderEvent, HolderEnd> {
     match adding {
-        Some(adding) => adding
-            .await
-            .unwrap_or_else(|error| Err(HolderEnd::Disk(io::Error::other(error)))),
+        Some(adding) => adding.await.map_err(HolderEnd::Disk)?,
         None => pending().await,
     }
 }

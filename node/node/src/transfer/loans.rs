@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use meshwork_base::internals::tasks::spawn;
 use meshwork_base::locked::Locked;
-use meshwork_base::platform::blocking;
+use meshwork_base::platform::{blocking, briefly};
 use meshwork_store::content::{ContentId, ContentStore, GroupRanges, StoreContent};
 use meshwork_store::internals::{LentContent, LentTree};
 use meshwork_sync::Key;
@@ -229,7 +229,7 @@ impl ContentLoans {
                 .then_some(lent)
                 .inspect(|it| loans.remember(it))
         };
-        blocking(open).await.ok()?
+        briefly(open).await.ok()?
     }
 
     /// Does the same after a folder has ended its fetch of the content.

@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use meshwork_base::internals::piece_buffer;
 use meshwork_membership::NodeId;
 use meshwork_store::content::{ContentId, ContentPart, GroupRanges, PageId};
 use meshwork_store::file_value::{FileReference, FileValue, ReferenceId};
@@ -287,7 +288,13 @@ impl<'a> ContentAnswer<'a> {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        encode(self)
+        let Self::Groups(bytes) = self else {
+            return encode(self);
+        };
+        // The number of the answer and the length come first.
+        let mut frame = piece_buffer(bytes.len() + 8);
+        postcard::to_extend(self, &mut frame).expect("bytes have a known length");
+        frame
     }
 
     pub(crate) fn decode(bytes: &'a Bytes) -> Result<Self, MalformedContent> {

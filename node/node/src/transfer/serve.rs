@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshwork_base::locked::Locked;
-use meshwork_base::platform::blocking;
+use meshwork_base::platform::briefly;
 use meshwork_membership::NodeId;
 use meshwork_net::{ContentSender, ContentStream};
 use meshwork_store::content::{
@@ -221,6 +221,8 @@ impl ContentServer {
         sender: &mut ContentSender,
     ) -> io::Result<()> {
         let found = match self.find(id, from).await? {
+            // The tree of a lent content is in memory.
+            Some(content) if !content.is_in_store() => content.read_page(page),
             Some(content) => self.read(move || content.read_page(page)).await?,
             None => None,
         };
@@ -454,6 +456,6 @@ impl ContentServer {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
         let _turn = self.reads.acquire().await.map_err(io::Error::other)?;
-        blocking(work).await
+        briefly(work).await
     }
 }

@@ -162,11 +162,23 @@ impl Mesh {
     /// Deletes the superseded values of a key for good on all replicas that answer.
     ///
     /// The present value stays. Replicas in [`HistoryPage::silent`] still have the superseded ones,
-    /// so purge again when they are reachable.
+    /// so purge again when they are reachable. Synced folders delete the earlier versions of a file
+    /// from their trashes within an hour.
     ///
     /// # Errors
     /// The same as for [`history`](Self::history).
     pub async fn purge_history(
+        &self,
+        key: &Key,
+        timeout: Duration,
+    ) -> Result<HistoryPage, RequestError<ReadError>> {
+        let page = self.drop_history(key, timeout).await?;
+        Box::pin(self.note_purge(key)).await;
+        Ok(page)
+    }
+
+    /// Purges the history, and leaves the trashes of synced folders alone.
+    pub(crate) async fn drop_history(
         &self,
         key: &Key,
         timeout: Duration,

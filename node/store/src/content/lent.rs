@@ -10,6 +10,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
+use meshwork_base::internals::piece_buffer;
 use meshwork_base::locked::Locked;
 
 use super::disk::ContentFile;
@@ -53,7 +54,7 @@ impl LentContent {
     ) -> Result<Self, E> {
         let (shape, mut builder) = (TreeShape::new(bytes), TreeBuilder::default());
         let mut pages = Vec::with_capacity(in_memory(shape.file_bytes() - bytes)?);
-        let mut piece = Vec::new();
+        let mut piece = piece_buffer(in_memory(bytes.min(HASHED_GROUPS * GROUP_BYTES))?);
         for groups in runs(0..shape.groups()) {
             if groups.start % PAGE_HASHES == 0 {
                 go_on()?;
@@ -154,6 +155,11 @@ impl LentContent {
                 "the disk has returned wrong bytes: check it",
             )),
         }
+    }
+
+    /// Takes a flushed file out of the page cache, so that the next files reuse its pages.
+    pub fn leave_cache(&self) {
+        self.split.file().uncache(self.split.bytes);
     }
 
     /// Copies groups and their pages to a content with the same id, which verifies them.

@@ -5,6 +5,7 @@
 
 use std::io;
 
+use meshwork_base::internals::piece_buffer;
 use meshwork_cipher::{Cipher, Place, Salts};
 
 use super::disk::ContentFile;
@@ -131,7 +132,8 @@ impl PieceFile {
             .cipher
             .as_ref()
             .map_or(length, |_| encrypted_bytes(length, piece_bytes));
-        let mut bytes = vec![0; stored_bytes];
+        let mut bytes = piece_buffer(stored_bytes);
+        bytes.resize(stored_bytes, 0);
         self.raw.read_at(&mut bytes, self.position(piece))?;
         if let Some(cipher) = &self.cipher {
             for (number, start) in (0..length).step_by(piece_bytes).enumerate() {

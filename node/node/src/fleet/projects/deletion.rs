@@ -152,7 +152,7 @@ async fn purge_deleted(mesh: &Mesh, prefix: &Prefix) -> Result<bool, RequestErro
 }
 
 async fn purge(mesh: &Mesh, key: Key) -> Result<bool, RequestError<ReadError>> {
-    match mesh.purge_history(&key, Options::default().timeout).await {
+    match mesh.drop_history(&key, Options::default().timeout).await {
         Err(RequestError::Refused(ReadError::Strong { .. })) => Ok(true),
         page => Ok(page?.silent.is_empty()),
     }

@@ -116,8 +116,12 @@ impl KeepInquiry {
         }
     }
 
-    /// Lets no asked member count by its location, because it may be leaving the mesh, too.
-    pub(super) fn demand_answers(&mut self) {
+    /// Lets no reachable member count by its location, because it may be leaving the mesh, too. Such a
+    /// member offers no room any more.
+    pub(super) fn demand_answers(&mut self, map: &HolderMap) {
+        let unseated = self.recorded.keys().filter(|it| map.is_unseated(it));
+        self.members.extend(unseated);
+        self.open.extend(&self.members);
         self.recorded.retain(|it, _| !self.members.contains(it));
     }
 

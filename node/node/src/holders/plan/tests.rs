@@ -9,7 +9,7 @@ use super::*;
 use crate::copies::map::COPIES;
 use crate::copies::map::HolderSeat;
 use crate::holders::space::SpaceLimits;
-use crate::transfer::record::ContentRecord;
+use crate::transfer::record::{ContentRecord, CopyKind, CopyLocation};
 
 const NODES: u8 = 5;
 const CONTENTS: u8 = 4;
@@ -391,4 +391,25 @@ fn a_member_without_room_is_passed_over() {
     let other = (content(1), OwnCopies::default());
     let answer = plan.answer(node(1), other, KeepWish::Take);
     assert_eq!(answer, KeepAnswer::Lacks);
+}
+
+#[test]
+fn a_leaving_node_asks_a_holder_that_offers_no_room_any_more() {
+    let (id, other) = (content(0), node(1));
+    let members = HolderMap::new([]).with_stores([(1, other)].into(), BTreeSet::new());
+    let mut plan = HolderPlan::new(node(0));
+    plan.set_map(members.with_unseated([other].into()));
+    plan.leave();
+
+    let kind = CopyKind::Stored;
+    let record = ContentRecord {
+        locations: [CopyLocation { store: 1, kind }].into(),
+        ..ContentRecord::unread()
+    };
+    plan.look_after(id, HolderAim::Repair);
+    let need = ContentNeed::Needed(NeededContent::of(record));
+    plan.handle_need(id, need, OwnCopies::STORED);
+
+    let mut outputs = std::iter::from_fn(|| plan.poll_output());
+    assert!(outputs.any(|it| matches!(it, HolderOutput::Ask { member, .. } if member == other)));
 }
