@@ -6,10 +6,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use meshwork_base::wall_clock::now_ms;
-use meshwork_crdt::Op;
-use meshwork_sync::{Expires, Key, Lifetime, ReadError, WorkFunction};
+use meshwork_crdt::{CausalContext, Op};
+use meshwork_sync::{Expires, Key, KeyChange, Lifetime, ReadError, WorkFunction};
 
-use crate::fleet::uplink::QuorumWait;
 use crate::keys::names::Names;
 use crate::mesh::{Mesh, Options, RequestError};
 
@@ -65,12 +64,20 @@ impl Mesh {
             now_ms()
         );
         let note = Key::new(NOTES, name.as_bytes()).expect("the name is short");
-        let work = WorkFunction::new(|draft| draft.apply(&Op::Put(Vec::new())).map(drop));
         let lifetime = Lifetime::new(NOTED_FOR).expect("a year is a valid lifetime");
 
-        let expires = Expires::After(lifetime);
-        let noted = self.write_waiting(&note, work.into(), expires, QuorumWait::UntilStalled);
-        if let Err(error) = noted.await {
+        let work = WorkFunction::new(|draft| draft.apply(&Op::Put(Vec::new())).map(drop));
+        let Options { level, timeout } = Options::default();
+        let change = KeyChange {
+            key: note,
+            work: work.into(),
+            expires: Expires::After(lifetime),
+            level,
+            timeout,
+        };
+
+        let (mesh, seen) = (self.admitted(), CausalContext::new());
+        if let Some(Err(error)) = mesh.change_in_time(change, &seen).await {
             tracing::debug!(%key, %error, "synced folders do not hear of a purge");
         }
     }
